@@ -141,7 +141,7 @@ data:
               action: Free or add disk space. Writes resume automatically.
 
           - alert: KvorumMemberRefusing
-            expr: kvorum_refusing{job=~".+", state=~"other-history|majority-full|quota|alarm|audit-failing|standby-stopped"} == 1
+            expr: kvorum_refusing{job=~".+", state=~"files-lost|other-history|majority-full|quota|alarm|audit-failing|standby-stopped"} == 1
             for: 30s
             labels:
               severity: critical

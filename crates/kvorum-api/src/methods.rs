@@ -50,6 +50,8 @@ pub struct MethodInfo {
     pub(crate) on_learners: bool,
     /// Whether a standby accepts the method. The handler of `Txn` also requires that it only reads.
     pub(crate) on_standby: bool,
+    /// Whether a member accepts the method after it has lost its files.
+    pub(crate) without_files: bool,
     /// Whether clients call the method to [resume](super::resuming) their streams.
     pub(crate) resumes: bool,
     /// Whether a refusal can cost a lease or block a lock. Such a call may use memory that other calls leave free.
@@ -165,18 +167,18 @@ pub static METHODS: &[MethodInfo] = &[
     operate(CLUSTER, "MemberPromote", Admin).leader(EachCall).gateway(&["cluster/member/promote"]),
 
     operate(MAINTENANCE, "Alarm", User).leader(EachCall).audited(ByContent).gateway(&["maintenance/alarm"]),
-    read(MAINTENANCE, "Status", User).start(AtOnce).on_learners().gateway(&["maintenance/status"]),
+    read(MAINTENANCE, "Status", User).without_files().start(AtOnce).on_learners().gateway(&["maintenance/status"]),
     operate(MAINTENANCE, "Defragment", Admin).gateway(&["maintenance/defragment"]),
     operate(MAINTENANCE, "Hash", Admin).gateway(&["maintenance/hash"]),
     operate(MAINTENANCE, "HashKV", Admin).gateway(&["maintenance/hashkv"]),
-    operate(MAINTENANCE, "Snapshot", Admin).shape(ServerStream).on_learners().gateway(&["maintenance/snapshot"]),
+    operate(MAINTENANCE, "Snapshot", Admin).without_files().shape(ServerStream).on_learners().gateway(&["maintenance/snapshot"]),
     operate(MAINTENANCE, "MoveLeader", Admin).gateway(&["maintenance/transfer-leadership"]),
     operate(MAINTENANCE, "Downgrade", Admin).leader(EachCall).gateway(&["maintenance/downgrade"]),
 
     write(AUTH, "AuthEnable", Admin).gateway(&["auth/enable"]),
     write(AUTH, "AuthDisable", Admin).gateway(&["auth/disable"]),
     operate(AUTH, "AuthStatus", Anyone).leader(EachCall).gateway(&["auth/status"]),
-    write(AUTH, "Authenticate", Anyone).on_standby(true).resumes().gateway(&["auth/authenticate"]),
+    write(AUTH, "Authenticate", Anyone).without_files().on_standby(true).resumes().gateway(&["auth/authenticate"]),
     write(AUTH, "UserAdd", Admin).gateway(&["auth/user/add"]),
     operate(AUTH, "UserGet", Admin).leader(EachCall).gateway(&["auth/user/get"]),
     operate(AUTH, "UserList", Admin).leader(EachCall).gateway(&["auth/user/list"]),
@@ -201,7 +203,7 @@ pub static METHODS: &[MethodInfo] = &[
     write(ELECTION, "Resign", Keys).urgent().gateway(&["election/resign"]),
 
     write(KVORUM, "RegisterSession", User),
-    read(KVORUM, "Status", User).start(AtOnce),
+    read(KVORUM, "Status", User).without_files().start(AtOnce),
     read(KVORUM, "Members", User),
     write(KVORUM, "MemberAdd", Admin),
     write(KVORUM, "MemberAddLearner", Admin),
@@ -249,7 +251,7 @@ pub static METHODS: &[MethodInfo] = &[
     write(INSPECT, "Undo", Keys).on_standby(false).gateway(&["kvorum/undo"]),
     read(INSPECT, "Permits", User).leader(EachCall).gateway(&["kvorum/permits"]),
     read(INSPECT, "Top", Admin).start(AtOnce).traced(Traced::No).gateway(&["kvorum/top"]),
-    read(INSPECT, "Checkup", User).start(AtOnce).traced(Traced::No).gateway(&["kvorum/checkup"]),
+    read(INSPECT, "Checkup", User).without_files().start(AtOnce).traced(Traced::No).gateway(&["kvorum/checkup"]),
     read(INSPECT, "Backup", User).start(AtOnce).traced(Traced::No).gateway(&["kvorum/backup"]),
 
     write(KV_STORE, "Put", Keys),
@@ -323,6 +325,7 @@ const fn operate(service: &'static str, name: &'static str, permission: Permissi
         is_etcd,
         on_learners: !is_etcd,
         on_standby: true,
+        without_files: false,
         resumes: false,
         is_urgent: false,
     }
@@ -361,6 +364,11 @@ impl MethodInfo {
 
     const fn on_learners(mut self) -> Self {
         self.on_learners = true;
+        self
+    }
+
+    const fn without_files(mut self) -> Self {
+        self.without_files = true;
         self
     }
 

@@ -14,6 +14,7 @@
 
 mod backup;
 mod bootstrap;
+mod descriptors;
 mod directory;
 mod ending;
 mod listeners;

@@ -6,6 +6,7 @@ pub(crate) mod drain;
 pub(crate) mod node_options;
 pub(crate) mod shutdown;
 mod start;
+mod withdrawal;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};

@@ -67,6 +67,8 @@ pub fn run_member(
 ) -> Result<(), ServeError> {
     let discovery = Discovery::configure(&mut options)?;
     options.validate().map_err(StartError::other)?;
+    let workers = std::thread::available_parallelism().map_or(2, usize::from).min(8);
+    crate::descriptors::require_enough(&options, workers)?;
     let jwt = match &options.auth_token {
         AuthToken::Simple => None,
         AuthToken::Jwt(jwt) => Some(Arc::new(Jwt::open(jwt).map_err(StartError::Other)?)),
@@ -97,7 +99,6 @@ pub fn run_member(
         Err(ServeError::Start(StartError::Stopped)) => return Ok(()),
         started => started?,
     };
-    let workers = std::thread::available_parallelism().map_or(2, usize::from).min(8);
     let core = member.core(&options, jwt);
     let server = member.open_client_port(&core, clients, workers, make_routes)?;
     runtime.spawn(

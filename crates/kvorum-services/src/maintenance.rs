@@ -253,7 +253,10 @@ impl Maintenance for MaintenanceService {
         self.0
             .counted(rpc!("Maintenance/Status"), async {
                 let context = Context::of(&request, &self.0.handle)?;
-                self.0.require_user(&context).await?;
+                // Clients ask for the status before a snapshot.
+                if !self.0.is_rescuer(&context)? {
+                    self.0.require_user(&context).await?;
+                }
                 Ok(self.status_of_member())
             })
             .await
@@ -309,7 +312,9 @@ impl Maintenance for MaintenanceService {
     ) -> Result<Response<Self::SnapshotStream>, Status> {
         let requires_leader = requires_leader(request.metadata().as_ref());
         let open = async {
-            self.require_admin(&request).await?;
+            if !self.0.is_rescuer(&Context::of(&request, &self.0.handle)?)? {
+                self.require_admin(&request).await?;
+            }
             let version = storage_version(&self.0.options.etcd.version);
             stream(&**self.0.handle.state(), request.metadata(), version)
         };

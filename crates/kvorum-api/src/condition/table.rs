@@ -61,6 +61,16 @@ fn critical(name: &'static str) -> Row {
 }
 
 conditions! {
+    /// Its files were deleted or replaced while it ran. It serves only its status and snapshots.
+    FilesLost => Row {
+        fails: &[Health, LocalHealth, Corruption, LocalRead, LinearizableRead, Grpc, EtcdStatus, Supervisor, Status],
+        refusing: Some("files-lost"),
+        alert: Some("KvorumMemberRefusing"),
+        problem: "Files of {member} were deleted or replaced, so it no longer takes part in its cluster.",
+        advice: "Save a snapshot from its endpoint to another disk, and find what changed the files. If other members have a quorum, replace this one. Otherwise restore the snapshot.",
+        command: "kvorum snapshot save FILE --endpoints ENDPOINT",
+        ..critical("files-lost")
+    },
     /// Its store is damaged.
     Damaged => Row {
         fails: &[Health, LocalHealth, Corruption, LocalRead, LinearizableRead, Grpc, Supervisor],

@@ -58,6 +58,7 @@ impl Conditions {
         let when = |holds: bool, detail: &str| holds.then(|| detail.to_owned());
         let detail = match condition {
             Condition::Damaged => handle.damage(),
+            Condition::CutOff if handle.lost_files().is_some() => None,
             Condition::CutOff => when(!status.connected, "writes and linearizable reads wait"),
             Condition::NoLeader => when(status.leader == 0, "no leader is known"),
             Condition::CatchingUp => {

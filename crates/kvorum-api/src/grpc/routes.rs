@@ -267,6 +267,10 @@ impl Services {
         let Some(replica) = behind.cloned() else {
             return entry.service.call(request);
         };
+        // A member that has never had the state of its cluster knows no users, and its snapshot would be empty.
+        if method.without_files && replica.lost_files().is_some() && replica.state().cluster().uuid != 0 {
+            return entry.service.call(request);
+        }
         if method.start == Start::AtOnce {
             return Box::pin(std::future::ready(Ok(replica.not_ready().into_http())));
         }

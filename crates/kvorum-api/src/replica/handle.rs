@@ -19,7 +19,7 @@ use tonic::Status;
 
 use crate::auth::passwords::Passwords;
 use crate::auth::tokens::Tokens;
-use crate::condition::Noted;
+use crate::condition::{Condition, Noted};
 pub use crate::errors::{ReadError, WriteError};
 #[allow(deprecated)]
 pub use crate::released::StoreFigures;
@@ -350,6 +350,11 @@ impl ReplicaHandle {
             .clone()
     }
 
+    /// The report of a member whose files were deleted or replaced. Such a member never gets ready again.
+    pub fn lost_files(&self) -> Option<String> {
+        self.0.noted.get(Condition::FilesLost).pop()
+    }
+
     /// The local state. For a linearizable read, wait for [`Self::read_barrier`] first.
     pub fn state(&self) -> &Arc<dyn LocalState> {
         &self.0.state
@@ -435,7 +440,7 @@ impl ReplicaHandle {
 
     /// The reason why this member is not ready yet.
     pub fn why_not_ready(&self) -> String {
-        if let Some(damage) = self.damage() {
+        if let Some(damage) = self.lost_files().or_else(|| self.damage()) {
             return format!("kvorum: {damage}");
         }
         let status = self.status();

@@ -218,6 +218,8 @@ pub(crate) fn of_backup(
 async fn write(args: &SaveArgs, mut out: &mut dyn Write) -> Result<u64, Failure> {
     let Some(dir) = &args.data_dir else {
         let client = args.client.client(LONG_TIMEOUT)?;
+        // No other login is possible at a member that has lost its files.
+        client.accept_status_login();
         return Ok(match args.format {
             FileFormat::Kvorum => client.snapshot(&mut out).await?,
             FileFormat::Etcd => client.etcd_snapshot(&mut out).await?,

@@ -402,6 +402,10 @@ pub fn role(status: &StatusResponse) -> &'static str {
 
 /// The problems of a member.
 pub fn notes(status: &StatusResponse) -> Vec<String> {
+    // Such a member has no contact with a majority either, but not because of the network.
+    if let Some(lost) = Condition::FilesLost.reported_in(status) {
+        return vec![lost.to_string()];
+    }
     let mut notes = Vec::new();
     if awaits_initial_members(status) {
         notes.push(format!("{AWAITS_MEMBERS}: start them"));

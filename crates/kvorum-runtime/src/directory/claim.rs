@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_mvcc::lsm::LostFile;
 use kvorum_wal::disk::RealLock;
 
 const POLL: Duration = Duration::from_millis(100);
@@ -49,6 +50,17 @@ impl Anchors {
                 && (own.dev() != found.dev() || own.ino() != found.ino())
             {
                 return Err(Replaced(path.clone()));
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails if a path leads nowhere, or if its directory was deleted and another one has taken its place.
+    pub(crate) fn check_present(&self) -> Result<(), LostFile> {
+        for (path, opened) in &self.0 {
+            match opened.metadata() {
+                Ok(own) if own.nlink() == 0 => LostFile::check_same(path, Ok(own))?,
+                _ => LostFile::check(path, |_| true)?,
             }
         }
         Ok(())

@@ -4,7 +4,7 @@
 //! (btrfs, ZFS) still need free blocks for each write. Without them the write fails and has no effect, so [`LogDisk`]
 //! retries it until there is space. Meanwhile the member reports a full disk and rejects client writes.
 //!
-//! It also keeps the log from touching a disk that is mounted over its own.
+//! It also keeps the log from touching a disk that is mounted over its own, or files that another program has replaced.
 
 use std::io;
 use std::path::Path;
@@ -15,6 +15,7 @@ use kvorum_wal::disk::{ListedFile, LockError, RealFile, RealLock, is_no_space};
 use kvorum_wal::{Disk, DiskFile, RealDisk};
 
 use crate::directory::claim::Anchors;
+use crate::directory::log_files::{LogFiles, TrackedFile};
 use crate::directory::space::{Part, SpaceWatch};
 
 /// Pause between two attempts on a full disk.
@@ -25,11 +26,12 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 pub(crate) struct LogDisk {
     space: Arc<OnceLock<Arc<SpaceWatch>>>,
     pub(super) anchors: Anchors,
+    pub(super) files: Arc<LogFiles>,
 }
 
 /// A file of the log.
 pub(crate) struct LogFile {
-    file: RealFile,
+    file: Arc<TrackedFile>,
     disk: LogDisk,
 }
 
@@ -61,9 +63,18 @@ impl LogDisk {
         }
     }
 
-    fn file(&self, file: RealFile) -> LogFile {
+    /// Fails if the log may no longer change its directory.
+    fn check_claim(&self) -> io::Result<()> {
+        match self.files.loss() {
+            Some(lost) => Err(io::Error::other(lost.clone())),
+            None => Ok(self.anchors.check()?),
+        }
+    }
+
+    fn file(&self, path: &Path, file: RealFile) -> io::Result<LogFile> {
+        let file = self.files.track(path, file)?;
         let disk = self.clone();
-        LogFile { file, disk }
+        Ok(LogFile { file, disk })
     }
 }
 
@@ -72,13 +83,15 @@ impl Disk for LogDisk {
     type Lock = RealLock;
 
     fn open(&self, path: &Path) -> io::Result<LogFile> {
-        self.anchors.check()?;
-        RealDisk.open(path).map(|file| self.file(file))
+        self.check_claim()?;
+        RealDisk.open(path).and_then(|file| self.file(path, file))
     }
 
     fn open_or_create(&self, path: &Path) -> io::Result<LogFile> {
-        self.anchors.check()?;
-        RealDisk.open_or_create(path).map(|file| self.file(file))
+        self.check_claim()?;
+        RealDisk
+            .open_or_create(path)
+            .and_then(|file| self.file(path, file))
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
@@ -87,15 +100,15 @@ impl Disk for LogDisk {
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         self.retry_while_full(|| {
-            self.anchors.check()?;
-            RealDisk.rename(from, to)
+            self.check_claim()?;
+            self.files.rename(from, to)
         })
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
         self.retry_while_full(|| {
-            self.anchors.check()?;
-            RealDisk.remove(path)
+            self.check_claim()?;
+            self.files.remove(path)
         })
     }
 
@@ -118,14 +131,21 @@ impl Disk for LogDisk {
 
 impl DiskFile for LogFile {
     fn size(&self) -> io::Result<u64> {
-        self.file.size()
+        self.file.real.size()
     }
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        self.file.read_at(buffer, offset)
+        self.file.real.read_at(buffer, offset)
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<usize> {
+        let files = &self.disk.files;
+        if !files.continues(&self.file) {
+            let checked = files.check();
+            // A late mount also fails that check, and is no loss.
+            self.disk.check_claim()?;
+            checked.map_err(|lost| io::Error::other(files.note_loss(lost)))?;
+        }
         self.disk.retry_while_full(|| self.file.write_at(bytes, offset))
     }
 
@@ -133,21 +153,23 @@ impl DiskFile for LogFile {
     fn preallocate(&self, bytes: u64) -> io::Result<()> {
         match self.disk.space.get() {
             Some(space) if !space.lets_log_claim(bytes) => Err(io::ErrorKind::StorageFull.into()),
-            _ => self.file.preallocate(bytes),
+            _ => self.file.resize(|file| file.preallocate(bytes)),
         }
     }
 
     fn set_size(&self, bytes: u64) -> io::Result<()> {
-        self.file.set_size(bytes)
+        self.file.resize(|file| file.set_size(bytes))
     }
 
     /// Never retries, because the content of the file is unknown after a failed fsync.
     fn sync_data(&self) -> io::Result<()> {
-        self.file.sync_data()
+        self.file.end_batch();
+        self.file.real.sync_data()
     }
 
     fn sync_all(&self) -> io::Result<()> {
-        self.file.sync_all()
+        self.file.end_batch();
+        self.file.real.sync_all()
     }
 }
 

@@ -6,16 +6,29 @@ use std::thread::JoinHandle;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
+use crate::directory::loss::LossWatch;
 use crate::ending::End;
 use crate::ending::StartError;
 
 /// Reports why the member ends. Only the first report counts.
 #[derive(Clone)]
-pub(crate) struct Ending(pub(crate) Arc<watch::Sender<Option<End>>>);
+pub(crate) struct Ending {
+    pub(super) reported: Arc<watch::Sender<Option<End>>>,
+    pub(super) loss: Arc<LossWatch>,
+}
 
 impl Ending {
     pub(crate) fn report(&self, end: End) {
-        self.0.send_if_modified(|reported| {
+        // A thread may stumble over a deleted file before the next regular check. An exit could then destroy the only copy.
+        if matches!(end, End::Fatal(_) | End::Stranger(_)) && self.loss.look().is_some() {
+            tracing::debug!(?end, "ignored a failure that follows the loss of files");
+            return;
+        }
+        self.report_in_any_case(end);
+    }
+
+    fn report_in_any_case(&self, end: End) {
+        self.reported.send_if_modified(|reported| {
             let first = reported.is_none();
             if first {
                 *reported = Some(end);
@@ -54,7 +67,7 @@ pub(crate) fn task(
     let (ending, running) = (ending.clone(), runtime.spawn(run));
     let (alive, ended) = mpsc::channel();
     runtime.spawn(async move {
-        ending.report(running.await.unwrap_or_else(|_| panicked(name)));
+        ending.report_in_any_case(running.await.unwrap_or_else(|_| panicked(name)));
         drop(alive);
     });
     ended

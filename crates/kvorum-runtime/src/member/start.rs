@@ -40,8 +40,9 @@ use super::activity;
 use crate::backup::{self, Backed, RunningBackup};
 use crate::directory::identity::initial_member_names;
 use crate::directory::log_disk::LogDisk;
+use crate::directory::loss::LossWatch;
 use crate::directory::recovery::recover;
-use crate::directory::{Directory, yielded};
+use crate::directory::{Directory, kubeadm, yielded};
 use crate::ending::End;
 use crate::ending::ServeError;
 use crate::ending::StartError;
@@ -99,6 +100,7 @@ impl Member {
         let anchors = recovered.directory.claim.anchors.clone();
         let ending = wiring.ending.clone();
         runtime.spawn(async move { ending.report(End::Stranger(anchors.replaced().await.to_string())) });
+        runtime.spawn(wiring.ending.loss.clone().run());
         let backup = start_backup(options, &recovered.replica, &wiring)?;
         let network = Network::open(options, &recovered, &wiring, peers, backup.as_ref())?;
         run_threads(options, recovered, wiring, watch_driver, network, backup, standby)
@@ -144,7 +146,8 @@ impl Recovered {
             node_options,
             &store_options,
             machine_options.clone(),
-        )?;
+        )
+        .map_err(|error| kubeadm::with_way_out(error, options))?;
         // With etcd's flags, the list of members outranks --initial-advertise-peer-urls, which may be stale.
         let cluster = replica.apply.machine().cluster();
         if let Some(listed) = cluster
@@ -241,7 +244,10 @@ impl Wiring {
             Arc::new(move |notice| mailbox.send(notice))
         };
         let (ending, ended) = watch::channel(None);
-        let ending = Ending(Arc::new(ending));
+        let ending = Ending {
+            reported: Arc::new(ending),
+            loss: LossWatch::new(directory, inbox.clone()),
+        };
 
         let metrics = Arc::new(Metrics::new(Detail {
             rpc_durations: options.etcd.rpc_durations,
@@ -454,6 +460,7 @@ fn run_threads(
     let applier = workers::applier(apply, piece_bytes, quota_bytes, space, &wiring, &network)?;
     let hub = workers::watch_hub(watch_driver, &wiring)?;
     let scrub = workers::scrub(&options.backup, files, &writer, &applier, &wiring)?;
+    let withdrawal = workers::withdrawal(&directory, &applier, &wiring, &network);
     let outlets = Outlets {
         pending: wiring.port.pending().clone(),
         log: writer.work.clone(),
@@ -465,7 +472,7 @@ fn run_threads(
         measure,
         publish: publisher(options, &wiring, network.delays),
     };
-    let replica = workers::replica(node, outlets, &wiring);
+    let replica = workers::replica(node, outlets, withdrawal, &wiring);
     Ok(Member {
         handle: wiring.handle,
         port: wiring.port,

@@ -30,6 +30,10 @@ async fn watch_leader(shared: Weak<Shared>, rescue: String) {
     loop {
         tokio::time::sleep(LOOK_INTERVAL).await;
         let Some(shared) = shared.upgrade() else { return };
+        if shared.replica.lost_files().is_some() {
+            // The advice below is to stop the member, which could destroy the only copy.
+            return;
+        }
         search(&shared);
         let has_leader = shared.replica.leader() != 0;
         if let Some(time) = leaderless.look(clock::now(), has_leader) {

@@ -296,6 +296,9 @@ impl Peer for PeerService {
         if hello.member == 0 {
             return Err(Status::permission_denied("only members can send snapshots"));
         }
+        if self.handle.lost_files().is_some() {
+            return Err(Status::unavailable("its files were deleted or replaced"));
+        }
         if let Some(at_least) = first.rebuild_from {
             if !self.is_member(hello.member) {
                 return Err(Status::permission_denied("only members can ask for snapshots"));

@@ -121,6 +121,14 @@ impl Rebuilder {
         );
     }
 
+    /// Stops asking for snapshots and reporting the damage. The store still counts as damaged.
+    pub(crate) fn cancel(&self) {
+        if let Some(task) = &*self.task() {
+            task.abort();
+            self.0.port.publish_damage(None);
+        }
+    }
+
     /// A snapshot has replaced the store, and the damaged files are in `aside`.
     pub(crate) fn end(&self, aside: &Path) {
         let mut task = self.task();

@@ -188,7 +188,12 @@ impl Cluster<'_> {
             .filter(|report| report.reach() != Reach::Unreachable)
             .count();
         let own = self.names(|report| id(report) == self.own_id);
+        let lost = self.names(|report| conditions::has(report, Condition::FilesLost));
         let (cause, advice) = match 2 * up > all {
+            _ if !lost.is_empty() => (
+                format!("A member that has lost its files does not vote: {lost}."),
+                "Save a snapshot from each such member before you stop it.",
+            ),
             true => (
                 "An election is in progress, or the members cannot reach each other.".to_owned(),
                 "An election takes a few seconds. If it lasts, read the members' logs.",

@@ -81,6 +81,7 @@ impl Shared {
         }
         edit.added.iter().for_each(|table| table.file.keep(true));
         edit.added_values.iter().for_each(|file| file.keep(true));
+        edit.added_values.iter().for_each(ValueFile::open_ahead);
         let changes_tables = is_flush || !edit.removed.is_empty();
         if changes_tables {
             tables = Arc::new(tables.with(&edit.removed, edit.added));

@@ -73,6 +73,10 @@ impl Manifest {
         self.tables.contains_key(&id)
     }
 
+    pub(super) fn table_bytes(&self, id: u64) -> Option<u64> {
+        self.tables.get(&id).map(|table| table.bytes)
+    }
+
     /// This manifest with another version.
     pub(super) fn with_tables(&self, version: u64, tables: &Tables) -> Self {
         let tables = tables.all().iter().map(|table| {

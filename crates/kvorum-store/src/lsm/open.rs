@@ -70,6 +70,7 @@ impl Opened {
 
         let value_file = |listing: &_| ValueFile::new(&home.values(), *listing, true);
         let value_files: Vec<_> = found.values.iter().map(value_file).collect();
+        value_files.iter().for_each(ValueFile::open_ahead);
         let tree = home.tree();
         let mut needed = BTreeSet::from([
             home.tables(),

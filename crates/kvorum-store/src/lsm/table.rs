@@ -203,6 +203,11 @@ impl TableDir {
                 garbage: Mutex::default(),
             })
         })?;
+        // An open file can still be saved in a snapshot after somebody has deleted it. After an error, the first read opens it.
+        if let Ok(opened) = std::fs::File::open(self.path(id)) {
+            self.descriptors
+                .insert_for_table((TREE_ID, id).into(), Arc::new(opened));
+        }
         match file.id() {
             found if found == id => Ok(Arc::new(file)),
             found => Err(Fault::Corrupt(format!(

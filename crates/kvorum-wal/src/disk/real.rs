@@ -187,6 +187,11 @@ impl DiskFile for RealFile {
 }
 
 impl RealFile {
+    /// The metadata of the open file, whatever its path leads to now.
+    pub fn metadata(&self) -> io::Result<std::fs::Metadata> {
+        self.0.metadata()
+    }
+
     /// Claims space where the file system cannot allocate it: by writing zeros after the present end.
     fn fill(&self, bytes: u64) -> io::Result<()> {
         const CHUNK: u64 = 1 << 20;

@@ -8,7 +8,7 @@ use tokio::process::Command;
 use tokio::time::timeout;
 
 use crate::cluster::{Member, PATIENCE, turn};
-use crate::program::clean;
+use crate::program::{Ran, clean, run};
 
 /// The command, with this limit of open files.
 fn with_open_files(command: &Command, limit: u32) -> Command {
@@ -92,4 +92,26 @@ async fn idle_connections_to_the_peer_port_leave_room_for_clients() {
         );
         clients.push(client);
     }
+}
+
+#[tokio::test]
+async fn member_names_the_descriptors_that_it_needs_and_works_with_them() {
+    let _turn = turn().await;
+    let dir = TempDir::new().unwrap();
+    let mut member = Member::new("n1", dir.path(), &["--memtable-bytes", "1MiB"]);
+    let refused = Ran::of(with_open_files(&member.command(&[]), 32)).await;
+    refused.failed(1, &["the limit of open files is 32", "ulimit -n"]);
+    let (_, rest) = refused.stderr.split_once("needs at least ").unwrap();
+    let needed: u32 = rest.split(',').next().unwrap().parse().unwrap();
+    let refused = Ran::of(with_open_files(&member.command(&[]), needed - 1)).await;
+    refused.failed(1, &[&format!("needs at least {needed}")]);
+    assert!(!member.data_dir.exists());
+
+    member.start_as(with_open_files(&member.command(&[]), needed));
+    member.wait_for_status().await;
+    let client = member.client();
+    for round in 0..20 {
+        write(&client, round % 3).await;
+    }
+    run(&["defrag", "--endpoints", &member.client]).await;
 }

@@ -37,6 +37,7 @@ mod kill_cycles;
 mod leases;
 mod lists;
 mod load;
+mod lost_files;
 mod memory;
 mod messages;
 mod moving;

@@ -3,8 +3,8 @@
 //! A login is a write, and so needs a leader. A caller that wants only `status` or `doctor` says so in its login. A member
 //! without a leader then checks the password against its own state, and returns a [status token](status_tokens).
 //!
-//! Invariant: only [`Core::require_observer`] accepts such a token, and only while this member has no leader. For every other
-//! check it is an invalid token.
+//! Invariant: only [`Core::require_observer`] and [`Core::is_rescuer`] accept such a token, and only while this member has no leader.
+//! For every other check it is an invalid token.
 
 use std::time::Instant;
 
@@ -17,6 +17,7 @@ use crate::audit::{Proof, Subject};
 use crate::auth::status_tokens::{self, is_status_token};
 use crate::context::Context;
 use crate::core::Core;
+use crate::errors::ReadError;
 
 /// A caller that may see the state of members.
 #[derive(Clone, Copy, Debug)]
@@ -29,6 +30,9 @@ pub struct Observer {
 impl Core {
     /// Returns when this member has had no leader for longer than an election takes, or for a good part of the caller's time.
     pub async fn outage(&self, context: &Context) {
+        if self.handle.lost_files().is_some() {
+            return;
+        }
         let latest = Instant::now() + context.deadline.saturating_duration_since(Instant::now()) / 4;
         let mut changes = self.handle.leaderless_since();
         loop {
@@ -101,6 +105,27 @@ impl Core {
         Ok(Observer {
             is_admin: caller.is_none_or(|caller| auth.has_role(&caller.user, ROOT_ROLE)),
         })
+    }
+
+    /// Whether a status token permits the calls that save a snapshot. It does for an administrator at a member that has lost its files,
+    /// where no other login will ever be possible. Returns false for a request without a valid status token.
+    ///
+    /// # Errors
+    /// The token's user is no administrator, or must wait for a leader and log in again.
+    pub fn is_rescuer(&self, context: &Context) -> Result<bool, Status> {
+        let Some(user) = self.status_user(context) else {
+            return Ok(false);
+        };
+        context.audit.user(&user, Proof::Token);
+        if self.handle.lost_files().is_none() {
+            return Err(ReadError::NoLeader.into());
+        }
+        if !self.handle.state().auth().has_role(&user, ROOT_ROLE) {
+            context.audit.denied(Subject::Nothing, &Error::PermissionDenied);
+            return Err(status_of(&Error::PermissionDenied));
+        }
+        context.audit.administers(Subject::Nothing);
+        Ok(true)
     }
 
     /// The user of the request's status token, if this member accepts that token now.

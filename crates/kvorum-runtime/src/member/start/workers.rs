@@ -20,6 +20,7 @@ use crate::directory::reserve::ReserveKeeper;
 use crate::directory::space::SpaceWatch;
 use crate::ending::{End, StartError};
 use crate::member::shutdown::{task, thread};
+use crate::member::withdrawal::Withdrawal;
 use crate::threads::apply::{Applier, ApplyWork};
 use crate::threads::full_peers;
 use crate::threads::inbox::Notice;
@@ -162,12 +163,39 @@ pub(super) fn scrub(
     Ok(Worker { work, thread })
 }
 
-pub(super) fn replica(node: Node, outlets: Outlets, wiring: &Wiring) -> ReplicaTask {
+pub(super) fn withdrawal(
+    directory: &Directory,
+    applier: &Worker<ApplyWork>,
+    wiring: &Wiring,
+    network: &Network,
+) -> Withdrawal {
+    Withdrawal {
+        handle: wiring.handle.clone(),
+        port: wiring.port.clone(),
+        mailbox: wiring.mailbox.clone(),
+        watch: wiring.watch.clone(),
+        applier: applier.work.clone(),
+        rebuilder: network.rebuilder.clone(),
+        _claim: directory.claim.clone(),
+    }
+}
+
+pub(super) fn replica(node: Node, outlets: Outlets, withdrawal: Withdrawal, wiring: &Wiring) -> ReplicaTask {
+    let loss = wiring.ending.loss.clone();
     let mailbox = wiring.mailbox.clone();
     let stop = Arc::new(AtomicBool::new(false));
     let ended = task("replica", &wiring.ending, &wiring.runtime, {
         let stop = stop.clone();
-        async move { replica::run(node, &mailbox, outlets, &stop).await }
+        async move {
+            let end = replica::run(node, &mailbox, outlets, &stop).await;
+            if matches!(end, End::Fatal(_))
+                && let Some(lost) = loss.look()
+            {
+                withdrawal.run(&lost, &stop).await;
+                return End::Stopped;
+            }
+            end
+        }
     });
     ReplicaTask { stop, ended }
 }

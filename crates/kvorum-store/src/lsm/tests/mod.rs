@@ -6,6 +6,7 @@ mod damage;
 pub(super) mod history;
 mod install;
 mod merges;
+mod presence;
 mod released;
 mod space;
 mod values;

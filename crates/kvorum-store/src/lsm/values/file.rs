@@ -95,6 +95,12 @@ impl ValueFile {
         Fault::of_read(format_args!("value file {}", self.listing.id), error)
     }
 
+    /// Opens the file before its first read, so that a snapshot can still be saved after somebody has deleted it.
+    pub(in crate::lsm) fn open_ahead(self: &Arc<Self>) {
+        // The first read tries again, and reports the error.
+        let _ = self.open();
+    }
+
     fn open(self: &Arc<Self>) -> io::Result<Arc<Reading>> {
         let mut reading = lock(&self.reading);
         if let Some(open) = &*reading {
@@ -104,6 +110,7 @@ impl ValueFile {
         let open = reading.insert(Arc::new(Reading { file, page })).clone();
         drop(reading);
         let mut all = lock(&OPEN_FILES);
+        all.retain(|file| file.strong_count() > 0);
         all.push_back(Arc::downgrade(self));
         let is_full = all.len() > open_tables_max() / 2;
         let oldest = all.pop_front_if(|_| is_full);
