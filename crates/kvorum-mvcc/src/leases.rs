@@ -22,6 +22,8 @@ const GRANT: u8 = b'g';
 const KEY: u8 = b'k';
 const PREFIX_BYTES: usize = 2;
 const ID_BYTES: usize = 8;
+/// The disk space for the revisions, headers and filter bits of the records that delete one key, or one lease.
+const ENDING_RECORDS_BYTES: u64 = 48;
 
 type Write = (Bytes, Option<Bytes>);
 
@@ -66,6 +68,8 @@ struct Lease {
 #[derive(Debug, Default)]
 pub(crate) struct Leases {
     leases: BTreeMap<i64, Lease>,
+    /// The sum of [`ending_bytes`] over the keys of all leases.
+    key_ending_bytes: u64,
     /// What happened since the applier took it last.
     pub changes: Vec<LeaseChange>,
 }
@@ -81,6 +85,11 @@ impl Leases {
         let keys = &self.leases.get(&id)?.keys;
         let first = keys.range::<[u8], _>((Included(from), Unbounded)).next()?;
         to.is_none_or(|to| first[..] < *to).then(|| first.clone())
+    }
+
+    /// The disk space that the ends of all leases take, without compression.
+    pub fn ending_bytes(&self) -> u64 {
+        self.key_ending_bytes + self.leases.len() as u64 * ENDING_RECORDS_BYTES
     }
 
     /// All of them, by ID.
@@ -207,7 +216,9 @@ impl Leases {
             return;
         }
         if let Some(lease) = self.leases.get_mut(&before) {
-            lease.keys.remove(key);
+            if lease.keys.remove(key) {
+                self.key_ending_bytes -= ending_bytes(key);
+            }
             writes.push((attachment_key(before, key), None));
         }
         if now != 0 {
@@ -217,6 +228,7 @@ impl Leases {
                 .expect("a put that names no lease is refused before");
             // It stays for long: without the memory of the value beside it.
             lease.keys.insert(Bytes::copy_from_slice(key));
+            self.key_ending_bytes += ending_bytes(key);
             writes.push(attachment_write(now, key));
         }
     }
@@ -236,12 +248,18 @@ impl Leases {
                 .leases
                 .get_mut(&id)
                 .ok_or_else(|| corrupt("a key is attached to a lease that is not there"))?;
-            lease
-                .keys
-                .insert(Bytes::copy_from_slice(&stored[PREFIX_BYTES + ID_BYTES..]));
+            let key = &stored[PREFIX_BYTES + ID_BYTES..];
+            lease.keys.insert(Bytes::copy_from_slice(key));
+            leases.key_ending_bytes += ending_bytes(key);
         }
         Ok(leases)
     }
+}
+
+/// The disk space that the deletion of a key with a lease takes, without compression. The key is written three times: as a version,
+/// as a change, and to detach it from the lease.
+pub(crate) fn ending_bytes(key: &[u8]) -> u64 {
+    3 * key.len() as u64 + ENDING_RECORDS_BYTES
 }
 
 /// The leases in a view.

@@ -40,6 +40,7 @@ mod sessions;
 pub mod site;
 mod snapshot;
 mod state;
+mod state_view;
 mod term_marks;
 mod terms;
 mod timeline;
@@ -58,8 +59,8 @@ pub use kvorum_store::{
 };
 pub use leases::{LeaseChange, LeaseRecord};
 pub use machine::{
-    Applied, ApplyEntry, ApplyOutcome, Fatal, Founding, Maintenance, MemoryLimit, OpenError, Options,
-    Payload, RevisionEvents, SkipEntry, StateMachine, Unread, WorkTally,
+    Applied, ApplyEntry, ApplyOutcome, AwaitSpace, Fatal, Founding, Maintenance, MemoryLimit, OpenError,
+    Options, Payload, RevisionEvents, SkipEntry, StateMachine, Unread, WorkTally,
 };
 pub use notes::Notes;
 pub use read::{

@@ -142,6 +142,11 @@ pub trait Store: Send + Sync + 'static {
     /// there.
     fn write(&self, batch: Batch) -> Result<(), StoreError>;
 
+    /// Fails with `NoSpace` if the next `write` would. The caller keeps its batch that way, and can try again.
+    fn admit_write(&self) -> Result<(), StoreError> {
+        Ok(())
+    }
+
     /// A picture as of the last whole batch. Cheap: it is taken once a batch and shared by readers. The state
     /// machine keeps one view while nothing is written, and renews it at every batch and in `maintenance()`.
     fn view(&self) -> Self::View;

@@ -128,6 +128,18 @@ impl MemStore {
         self.disk().unflushed.len()
     }
 
+    /// Drops durable records without a batch, as an engine drops [expired](crate::history::Horizon) ones. Open views keep them.
+    pub fn discard(&self, keys: &[Bytes]) {
+        let mut disk = self.disk();
+        let mut records = self.shared.records_mut();
+        records.seq += 1;
+        for key in keys {
+            let value = disk.durable.remove(key).expect("only durable records expire");
+            disk.bytes -= (key.len() + value.len()) as u64;
+            records.put(key.clone(), None);
+        }
+    }
+
     /// From now on writes and flushes fail with this error (`None`: they work again).
     pub fn set_fault(&self, fault: Option<StoreError>) {
         self.disk().fault = fault;
@@ -255,6 +267,10 @@ impl Store for MemStore {
         records.collect(oldest);
         disk.unflushed.push_back(batch);
         Ok(())
+    }
+
+    fn admit_write(&self) -> Result<(), StoreError> {
+        self.maintain()
     }
 
     fn view(&self) -> MemView {

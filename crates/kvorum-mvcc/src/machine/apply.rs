@@ -13,6 +13,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::core::Core;
 use super::follow::changes_data;
+use super::output::{AwaitSpace, Output, maintain_unless_full};
 use super::unread::{Reads, Unread};
 use super::{Applied, ApplyEntry, ApplyOutcome, Fatal, Payload, SkipEntry, StateMachine};
 use crate::features::{
@@ -45,18 +46,31 @@ impl<S: Store> StateMachine<S> {
     ///
     /// After an error this machine is of no more use; the process stops, or opens the store anew.
     pub fn apply(&mut self, entries: &[ApplyEntry]) -> Result<ApplyOutcome, Fatal> {
+        self.apply_waiting(entries, &|_, _| false)
+    }
+
+    /// Like [`StateMachine::apply`], but a full disk is an error only if `await_space` gives up.
+    pub fn apply_waiting(
+        &mut self,
+        entries: &[ApplyEntry],
+        await_space: &AwaitSpace<'_, S>,
+    ) -> Result<ApplyOutcome, Fatal> {
         if self.stopped {
             return Err(Fatal::Stopped);
         }
         self.stopped = true;
-        let outcome = self.apply_all(entries)?;
+        let outcome = self.apply_all(entries, await_space)?;
         self.stopped = false;
         Ok(outcome)
     }
 
-    fn apply_all(&mut self, entries: &[ApplyEntry]) -> Result<ApplyOutcome, Fatal> {
+    fn apply_all(
+        &mut self,
+        entries: &[ApplyEntry],
+        await_space: &AwaitSpace<'_, S>,
+    ) -> Result<ApplyOutcome, Fatal> {
         // The one that was published may be old, and old views end.
-        self.core.view = self.store.view();
+        self.core.view = self.core.view_of(&self.store);
         if self.shared.keys.memory_bytes().is_none() {
             // An entry that panics here panics again below, where it can be named and skipped.
             catch_unwind(AssertUnwindSafe(|| self.core.prefetch(entries))).unwrap_or(Ok(()))?;
@@ -87,7 +101,7 @@ impl<S: Store> StateMachine<S> {
             }
             // After a panic this machine is stopped: nobody sees what it left half done.
             match catch_unwind(AssertUnwindSafe(|| {
-                self.apply_entry(entry, &mut replies, &mut to_read)
+                self.apply_entry(entry, &mut replies, &mut to_read, await_space)
             })) {
                 Ok(applied) => applied?,
                 Err(panic) => match entry.command() {
@@ -103,7 +117,7 @@ impl<S: Store> StateMachine<S> {
         if entries.is_empty() {
             return Ok(ApplyOutcome::default());
         }
-        self.write_batch()?;
+        self.write_batch(await_space)?;
         if !Arc::ptr_eq(&cluster, &self.core.cluster) {
             self.cluster_version += 1;
         }
@@ -125,6 +139,7 @@ impl<S: Store> StateMachine<S> {
         entry: &ApplyEntry,
         replies: &mut Vec<Applied>,
         to_read: &mut Vec<ToRead>,
+        await_space: &AwaitSpace<'_, S>,
     ) -> Result<(), Fatal> {
         let (index, term) = (entry.index, entry.term);
         let bytes = entry.command();
@@ -152,9 +167,8 @@ impl<S: Store> StateMachine<S> {
         let reads_batch = !self.core.cluster.has(READS_NOT_REPLICATED)
             && command.is_some_and(|command| reads_above(command, self.core.view_revision));
         let installs = decoded.as_ref().is_some_and(|decoded| installs(&decoded.content));
-        if reads_batch || installs || self.core.room.is_write_due() && self.core.has_space(&self.store)? {
-            self.write_batch()?;
-            self.core.renew_view(&self.store);
+        if reads_batch || installs || self.core.room.is_write_due() {
+            self.divide_batch(await_space)?;
         }
 
         let core = &mut self.core;
@@ -186,8 +200,12 @@ impl<S: Store> StateMachine<S> {
         let (origin, ran) = match (bytes, decoded) {
             (Some(bytes), Some(decoded)) => {
                 let origin = decoded.origin;
+                let output = Output {
+                    store: &self.store,
+                    await_space,
+                };
                 let ran = core
-                    .run_once(&self.store, decoded, bytes)
+                    .run_once(&output, decoded, bytes)
                     .map_err(|error| match error {
                         CommandError::Store(error) => Fatal::Store(error),
                         CommandError::Decode(error) => decode(error),
@@ -218,7 +236,7 @@ impl<S: Store> StateMachine<S> {
         }
         replies.push(applied);
         match installs {
-            true => self.install(),
+            true => self.install(await_space),
             false => Ok(()),
         }
     }
@@ -258,19 +276,31 @@ impl<S: Store> StateMachine<S> {
         core.mark_for_parts = core.cluster.has(REVISIONS_IN_PARTS).then_some(core.state.index);
     }
 
+    /// Ends the batch between two entries. It is published, because the next batch may have to wait for space.
+    #[cold]
+    fn divide_batch(&mut self, await_space: &AwaitSpace<'_, S>) -> Result<(), StoreError> {
+        self.write_batch(await_space)?;
+        self.extend_backlog()?;
+        self.publish();
+        maintain_unless_full(&self.store)
+    }
+
     /// Writes what has gathered, with the state that it leads to.
-    fn write_batch(&mut self) -> Result<(), StoreError> {
+    fn write_batch(&mut self, await_space: &AwaitSpace<'_, S>) -> Result<(), StoreError> {
         let core = &mut self.core;
         core.writes
             .push((STATE_KEY, Some(core.state.encode(core.cluster.feature_level))));
         if core.chain.is_some() {
             core.writes.push(Chain::record(core.chain));
         }
-        let writes = std::mem::take(&mut core.writes);
-        self.store.write(Batch {
-            writes,
-            mark: core.state.index,
-        })?;
+        let output = Output {
+            store: &self.store,
+            await_space,
+        };
+        let mut writes = std::mem::take(&mut core.writes);
+        core.reuse_leftovers(&output, &mut writes)?;
+        let mark = core.state.index;
+        core.write_when_admitted(&output, Batch { writes, mark }, &|_| 0)?;
         core.note_written();
         self.note_mark();
         Ok(())
@@ -319,7 +349,7 @@ impl<V: View> Core<V> {
     /// Runs an entry, which was decoded from `encoded`, unless its session knows the outcome.
     fn run_once(
         &mut self,
-        store: &impl Store<View = V>,
+        output: &Output<'_, impl Store<View = V>>,
         entry: LogEntry,
         encoded: &[u8],
     ) -> Result<Ran, CommandError> {
@@ -327,7 +357,7 @@ impl<V: View> Core<V> {
         let time_ms = self.state.time_ms;
         let caller = entry.caller.as_ref();
         let Some(session) = entry.session else {
-            let result = self.run(store, entry.content, caller, entry.origin.boot)?;
+            let result = self.run(output, entry.content, caller, entry.origin.boot)?;
             return Ok(self.ran(result));
         };
         let request = xxh3_64(LogEntry::peek_content(encoded).map_err(CommandError::Decode)?);
@@ -338,7 +368,7 @@ impl<V: View> Core<V> {
             Admission::Refused(error) => Ok(self.ran(Err(error))),
             Admission::Again(ran) => Ok(ran),
             Admission::Run => {
-                let result = self.run(store, entry.content, caller, entry.origin.boot)?;
+                let result = self.run(output, entry.content, caller, entry.origin.boot)?;
                 let ran = self.ran(result);
                 if self.cluster.has(SESSIONS_MAKE_ROOM) {
                     self.sessions.free_bytes(session.id, time_ms, &mut self.writes);
@@ -411,7 +441,7 @@ impl<V: View> Core<V> {
     #[inline(always)] // a call would copy the content
     fn run(
         &mut self,
-        store: &impl Store<View = V>,
+        output: &Output<'_, impl Store<View = V>>,
         content: Content,
         caller: Option<&Caller>,
         boot: u64,
@@ -424,14 +454,14 @@ impl<V: View> Core<V> {
             return Ok(Err(error));
         }
         match content {
-            Content::Command(command) => self.run_command(store, command, caller, boot),
+            Content::Command(command) => self.run_command(output, command, caller, boot),
             Content::Note(note) => {
                 Arc::make_mut(&mut self.cluster)
                     .notes_mut()
                     .set(note, &mut self.writes);
                 Ok(Ok(Reply::Done))
             }
-            Content::StandbyPart(part) => self.follow(store, &part),
+            Content::StandbyPart(part) => self.follow(output, &part),
             Content::WallClock { unix_ms } => {
                 self.timeline
                     .set_clock(unix_ms, self.state.time_ms, &mut self.writes);
@@ -442,7 +472,7 @@ impl<V: View> Core<V> {
 
     fn run_command(
         &mut self,
-        store: &impl Store<View = V>,
+        output: &Output<'_, impl Store<View = V>>,
         command: Command,
         caller: Option<&Caller>,
         boot: u64,
@@ -462,8 +492,8 @@ impl<V: View> Core<V> {
         }
         let reply = match command {
             Command::Put(request) => self.put(request).map(Reply::Put),
-            Command::DeleteRange(request) => self.delete_range(store, request).map(Reply::DeleteRange),
-            Command::Txn(request) => self.txn(store, request).map(Reply::Txn),
+            Command::DeleteRange(request) => self.delete_range(output, request).map(Reply::DeleteRange),
+            Command::Txn(request) => self.txn(output, request).map(Reply::Txn),
             Command::Compact(revision) => self.compact(revision).map_err(ReadError::from),
             Command::Register => {
                 let id = self.new_session_id(boot);
@@ -485,7 +515,7 @@ impl<V: View> Core<V> {
                 Ok(Reply::Done)
             }
             Command::LeaseGrant { id, ttl_s } => self.grant_lease(id, ttl_s).map_err(ReadError::from),
-            Command::LeaseRevoke { id, expiry } => self.revoke_lease(store, id, expiry),
+            Command::LeaseRevoke { id, expiry } => self.revoke_lease(output, id, expiry),
             Command::LeaseCheckpoint { term, leases } => {
                 let terms = (term, self.state.term);
                 self.leases.checkpoint(terms, &leases, &mut self.writes);

@@ -10,11 +10,13 @@ use kvorum_model::{
 use kvorum_store::{Store, StoreError, View};
 
 use super::core::{Core, check_key};
+use super::output::Output;
 use crate::author::AuthorField;
 use crate::cache::{Head, hash_of};
 use crate::events::RevisionEvents;
 use crate::keys::{KeyWrite, Metadata};
 use crate::layout::{REVISION_BYTES, write_delete, write_put};
+use crate::leases::ending_bytes;
 use crate::read::{ReadError, Source, check_bounds, drop_value, kv_bytes};
 
 /// Keys of a range that are found before they are deleted.
@@ -57,11 +59,11 @@ impl<V: View> Core<V> {
     /// Applies a deletion.
     pub(super) fn delete_range(
         &mut self,
-        store: &impl Store<View = V>,
+        output: &Output<'_, impl Store<View = V>>,
         request: DeleteRangeRequest,
     ) -> Result<DeleteRangeResponse, ReadError> {
         check_bounds(&request.range)?;
-        let response = self.delete_keys(store, request)?;
+        let response = self.delete_keys(output, request)?;
         self.finish_revision();
         Ok(response)
     }
@@ -69,18 +71,19 @@ impl<V: View> Core<V> {
     /// Ends a lease: its keys go, in key order and as one revision, and then it goes.
     pub(super) fn revoke_lease(
         &mut self,
-        store: &impl Store<View = V>,
+        output: &Output<'_, impl Store<View = V>>,
         id: i64,
         expiry: Option<LeaseProof>,
     ) -> Result<Reply, ReadError> {
         if let Some(keys) = self.leases.ending(id, expiry, self.state.term)? {
-            for key in keys {
+            for (keys_left, key) in (0..keys.len() as u64).rev().zip(keys) {
                 let (old, old_bytes) = self.sized_head(&key, false)?;
                 let old = old.into_live().filter(|kv| kv.lease == id);
                 self.delete_one_of_many(
-                    store,
+                    output,
                     old.expect("a lease has exactly the keys that name it"),
                     old_bytes,
+                    |_| keys_left,
                 )?;
             }
             self.finish_revision();
@@ -130,7 +133,7 @@ impl<V: View> Core<V> {
     /// Adds the deletions of a range to the next revision. Its bounds have been checked.
     pub(super) fn delete_keys(
         &mut self,
-        store: &impl Store<View = V>,
+        output: &Output<'_, impl Store<View = V>>,
         request: DeleteRangeRequest,
     ) -> Result<DeleteRangeResponse, ReadError> {
         let (mut rest, mut response) = (request.range, DeleteRangeResponse::default());
@@ -153,7 +156,8 @@ impl<V: View> Core<V> {
             let last = found.get(DELETE_AT_ONCE - 1).map(|(kv, _)| kv.key.clone());
             response.deleted += found.len() as i64;
             for (old, old_bytes) in found {
-                self.delete_one_of_many(store, old, old_bytes)?;
+                let keys_left = |core: &Self| core.count(&rest, None).unwrap_or(core.state.live_keys);
+                self.delete_one_of_many(output, old, old_bytes, keys_left)?;
             }
             let Some(last) = last else { return Ok(response) };
             rest.key = [&last[..], &[0]].concat().into();
@@ -180,16 +184,18 @@ impl<V: View> Core<V> {
         Ok(found)
     }
 
-    /// Deletes a key that its entry does not name.
+    /// Deletes a key that its entry does not name. `keys_left` bounds the number of keys that the entry deletes after it.
     fn delete_one_of_many(
         &mut self,
-        store: &impl Store<View = V>,
+        output: &Output<'_, impl Store<View = V>>,
         old: KeyValue,
         old_bytes: usize,
+        keys_left: impl Fn(&Self) -> u64,
     ) -> Result<(), StoreError> {
+        let key_bytes = ending_bytes(&old.key);
         self.take_room(DELETION_BYTES + 3 * old.key.len() + self.next.author.bytes().len());
         self.delete_key(old, old_bytes)?;
-        self.write_part_if_due(store)
+        self.write_part_if_due(output, &|core| keys_left(core) * key_bytes)
     }
 
     /// Deletes a live key, of which `old` is the record. Its value, of `old_bytes`, may be missing.

@@ -30,6 +30,7 @@ use crate::samples::Samples;
 use crate::sessions::Sessions;
 use crate::site::chain::Chain;
 use crate::state::{ClusterState, State};
+use crate::state_view::{ChangeId, StateView};
 use crate::term_marks::TermMarks;
 use crate::terms::Terms;
 use crate::timeline::Timeline;
@@ -37,7 +38,7 @@ use crate::timeline::Timeline;
 /// What the applier works on. `writes` are not in the store yet, whose view stands at `view_revision`.
 pub(super) struct Core<V> {
     pub shared: Arc<Shared<V>>,
-    pub view: V,
+    pub view: StateView<V>,
     pub view_revision: Revision,
     /// All keys of the store and of `writes`, once they are gathered.
     pub filter: Option<Arc<KeyFilter>>,
@@ -78,6 +79,8 @@ pub(super) struct Core<V> {
     pub room: Room,
     /// The index in the store's state record, if the feature level there allows [parts](super::parts).
     pub mark_for_parts: Option<u64>,
+    /// The first change that a crash has left in the store, and that is not applied again yet. See [parts](super::parts).
+    pub first_leftover: Option<ChangeId>,
     pub next: NextRevision,
     pub answer: Answer,
     pub digest: Digest,
@@ -121,6 +124,7 @@ impl<V: View> Core<V> {
             auth_changes: Vec::new(),
             room: Room::default(),
             mark_for_parts: None,
+            first_leftover: None,
             next: NextRevision::default(),
             answer: Answer::default(),
             digest: Digest::default(),
@@ -227,9 +231,14 @@ impl<V: View> Core<V> {
         self.room.written();
     }
 
+    /// A view of all that this state machine has written.
+    pub fn view_of(&self, store: &impl Store<View = V>) -> StateView<V> {
+        StateView::new(store.view(), self.first_leftover)
+    }
+
     /// Takes a view with the versions that were just written.
     pub fn renew_view(&mut self, store: &impl Store<View = V>) {
-        self.view = store.view();
+        self.view = self.view_of(store);
         self.view_revision = self.state.revision;
     }
 }

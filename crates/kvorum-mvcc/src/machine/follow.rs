@@ -15,6 +15,7 @@ use kvorum_model::{
 use kvorum_store::{Store, StoreError, View};
 
 use super::core::Core;
+use super::output::Output;
 use crate::author::Author;
 use crate::features::SITES;
 use crate::follow::{Contact, Following, Part, Phase, Proof, SiteStep, Step};
@@ -60,7 +61,7 @@ impl<V: View> Core<V> {
     /// Applies a part of a step.
     pub(super) fn follow(
         &mut self,
-        store: &impl Store<View = V>,
+        output: &Output<'_, impl Store<View = V>>,
         part: &Bytes,
     ) -> Result<Result<Reply, Error>, StoreError> {
         let Ok(part) = Part::decode(part) else {
@@ -94,7 +95,7 @@ impl<V: View> Core<V> {
             None => true,
             // The applier must see it coming, to write all earlier entries first.
             Some(Ok(Step::Site(SiteStep::Install(_)))) if !installs => false,
-            Some(Ok(step)) => self.step(store, &mut following, step)?,
+            Some(Ok(step)) => self.step(output, &mut following, step)?,
             Some(Err(_)) => false,
         };
         self.leases.changes.truncate(lease_changes);
@@ -109,16 +110,16 @@ impl<V: View> Core<V> {
     /// Returns whether the step took effect as a whole.
     fn step(
         &mut self,
-        store: &impl Store<View = V>,
+        output: &Output<'_, impl Store<View = V>>,
         following: &mut Following,
         step: Step,
     ) -> Result<bool, StoreError> {
         let time_ms = self.state.time_ms;
         match step {
             Step::Changes { leases, events } => {
-                return self.copy_changes(store, following, &leases, &events, None, &[]);
+                return self.copy_changes(output, following, &leases, &events, None, &[]);
             }
-            Step::Site(step) => return self.site_step(store, following, step),
+            Step::Site(step) => return self.site_step(output, following, step),
             Step::Order(_) => return Ok(false),
             Step::Leases { granted, ended } => {
                 granted
@@ -186,7 +187,7 @@ impl<V: View> Core<V> {
     /// Returns whether all revisions fit. Without the source's `times`, they get the time of this entry.
     pub(super) fn copy_changes(
         &mut self,
-        store: &impl Store<View = V>,
+        output: &Output<'_, impl Store<View = V>>,
         following: &mut Following,
         leases: &[(i64, i64)],
         events: &[Event],
@@ -205,7 +206,7 @@ impl<V: View> Core<V> {
             }
             let found = authors.binary_search_by_key(&(self.state.revision + 1), |(revision, _)| *revision);
             self.next.author.set(found.ok().map(|at| &authors[at].1));
-            self.copy_events(store, revision)?;
+            self.copy_events(output, revision)?;
             let Some(times) = times else {
                 self.finish_revision();
                 continue;
@@ -276,7 +277,11 @@ impl<V: View> Core<V> {
         Ok(None)
     }
 
-    fn copy_events(&mut self, store: &impl Store<View = V>, events: &[Event]) -> Result<(), StoreError> {
+    fn copy_events(
+        &mut self,
+        output: &Output<'_, impl Store<View = V>>,
+        events: &[Event],
+    ) -> Result<(), StoreError> {
         for Event { kind, kv, .. } in events {
             let copied = match kind {
                 EventKind::Put => {
@@ -291,7 +296,7 @@ impl<V: View> Core<V> {
                 }
                 EventKind::Delete => {
                     let (range, prev_kv) = (KeyRange::point(kv.key.clone()), false);
-                    self.delete_keys(store, DeleteRangeRequest { range, prev_kv })
+                    self.delete_keys(output, DeleteRangeRequest { range, prev_kv })
                         .map(drop)
                 }
             };

@@ -10,12 +10,13 @@ use bytes::{Bytes, BytesMut};
 use kvorum_store::lsm::InstallRecord;
 use kvorum_store::{Batch, Store, StoreError, View};
 
+use super::output::{AwaitSpace, Output, maintain_unless_full};
 use super::{Fatal, StateMachine};
 use crate::auth::AuthChange;
 use crate::events::RevisionEvents;
 use crate::follow::{FOLLOWING_KEY, Following, PIECE};
 use crate::layout::{META, SESSION};
-use crate::records::{id_key, prefixed};
+use crate::records::{Write, id_key};
 use crate::site::chain::{CHAIN, CHECKPOINT};
 use crate::site::{Position, Site};
 use crate::snapshot::{FRAME_HEADER_BYTES, SnapshotCheck, SnapshotError, SnapshotHeader, frame_bytes};
@@ -25,6 +26,13 @@ use crate::timeline::MARK;
 
 /// The site's own records move in batches of this size.
 const BATCH_BYTES: usize = 1 << 20;
+
+/// Where those records are. The pieces of the snapshot are as large as the store, and are not read again.
+const OWN_RANGES: [(&[u8], &[u8]); 3] = [
+    (&[META], &[META, PIECE]),
+    (&[META, PIECE + 1], &[META + 1]),
+    (&[SESSION], &[SESSION + 1]),
+];
 
 /// A snapshot whose data is in a new store.
 struct Loaded {
@@ -62,17 +70,34 @@ fn is_shared(key: &[u8]) -> bool {
     }
 }
 
+/// One batch of the records that belong to this cluster alone.
+fn own_records(view: &impl View, from: Bound<Bytes>, end: &'static [u8]) -> Result<Vec<Write>, StoreError> {
+    let mut writes = Vec::new();
+    let mut bytes = 0;
+    for item in view.range(from, Bound::Excluded(Bytes::from_static(end))) {
+        let (key, record) = item?;
+        if !is_shared(&key) {
+            bytes += key.len() + record.len();
+            writes.push((key, Some(record)));
+        }
+        if bytes >= BATCH_BYTES {
+            break;
+        }
+    }
+    Ok(writes)
+}
+
 impl<S: Store> StateMachine<S> {
     /// Completes the entry that asked for the installation. All entries before it are in the store.
-    pub(super) fn install(&mut self) -> Result<(), Fatal> {
+    pub(super) fn install(&mut self, await_space: &AwaitSpace<'_, S>) -> Result<(), Fatal> {
         // The entry may have been out of sequence.
         let Some(provenance) = self.core.install_due.take() else {
             return Ok(());
         };
         let mut following = Following::clone(self.core.following.as_ref().expect("only a site installs"));
         let mut site = following.site.take().expect("only a site installs");
-        let store = self.store.successor()?;
-        let loaded = match self.load(&store, &site) {
+        let store = self.retry_install(await_space, 0, S::successor)?;
+        let loaded = match self.load(&store, &site, await_space) {
             Ok(loaded) => loaded,
             Err(Failure::Store(error)) => return Err(error.into()),
             Err(Failure::Refused(why)) => {
@@ -114,16 +139,43 @@ impl<S: Store> StateMachine<S> {
             ..site
         });
         self.core.writes.push(Following::record(Some(&following)));
-        self.move_own_records(&store)?;
-        store.succeed(InstallRecord {
+        self.move_own_records(&store, await_space)?;
+        let last = InstallRecord {
             index: self.core.state.index,
             term: self.core.state.term,
-        })?;
+        };
+        self.retry_install(await_space, store.disk_bytes(), |_| store.succeed(last))?;
         self.switch_to(store)
     }
 
+    /// Repeats a step of the installation while the disk is full. The step gets the old store. The new one has `loaded_bytes` so far.
+    fn retry_install<T>(
+        &mut self,
+        await_space: &AwaitSpace<'_, S>,
+        loaded_bytes: u64,
+        step: impl Fn(&S) -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
+        let store = &self.store;
+        // The old store has all pieces of the snapshot, so the new one gets about as large at most.
+        let needed_bytes = store.disk_bytes().saturating_sub(loaded_bytes);
+        self.core
+            .retry_while_full(&Output { store, await_space }, needed_bytes, || step(store))
+    }
+
+    /// Writes a batch to the new store, as soon as that takes it.
+    fn write_to_successor(
+        &mut self,
+        store: &S,
+        batch: Batch,
+        await_space: &AwaitSpace<'_, S>,
+    ) -> Result<(), StoreError> {
+        self.retry_install(await_space, store.disk_bytes(), |_| store.admit_write())?;
+        store.write(batch)?;
+        maintain_unless_full(store)
+    }
+
     /// Fills `store` with the shared records of the staged snapshot.
-    fn load(&self, store: &S, site: &Site) -> Result<Loaded, Failure> {
+    fn load(&mut self, store: &S, site: &Site, await_space: &AwaitSpace<'_, S>) -> Result<Loaded, Failure> {
         store.allow_level(self.core.cluster.feature_level);
         let mut check = SnapshotCheck::default();
         let mut unread = BytesMut::new();
@@ -142,7 +194,11 @@ impl<S: Store> StateMachine<S> {
                     }
                 }
                 records.retain(|(key, _)| is_shared(key));
-                store.ingest(records)?;
+                let writes = records
+                    .into_iter()
+                    .map(|(key, record)| (key, Some(record)))
+                    .collect();
+                self.write_to_successor(store, Batch { writes, mark: 0 }, await_space)?;
             }
         }
         let header = check.header().filter(|_| check.is_complete());
@@ -178,40 +234,24 @@ impl<S: Store> StateMachine<S> {
     }
 
     /// Gives the new store the members, sessions and position of this cluster, after the present entry.
-    fn move_own_records(&mut self, store: &S) -> Result<(), StoreError> {
-        let core = &mut self.core;
-        let mark = core.state.index;
-        let view = self.store.view();
-        // The pieces are as large as the store, and are not read again.
-        let between = |from: &[u8], to: &[u8]| {
-            view.range(
-                Bound::Included(Bytes::copy_from_slice(from)),
-                Bound::Excluded(Bytes::copy_from_slice(to)),
-            )
-        };
-        let own = between(&[META], &[META, PIECE])
-            .chain(between(&[META, PIECE + 1], &[META + 1]))
-            .chain(prefixed(&view, &[SESSION]));
-        let mut writes = Vec::new();
-        let mut bytes = 0;
-        for item in own {
-            let (key, record) = item?;
-            if !is_shared(&key) {
-                bytes += key.len() + record.len();
-                writes.push((key, Some(record)));
-            }
-            if bytes >= BATCH_BYTES {
-                bytes = 0;
-                let writes = std::mem::take(&mut writes);
-                store.write(Batch { writes, mark })?;
-                store.maintain()?;
+    fn move_own_records(&mut self, store: &S, await_space: &AwaitSpace<'_, S>) -> Result<(), StoreError> {
+        let mark = self.core.state.index;
+        for (start, end) in OWN_RANGES {
+            let mut from = Bound::Included(Bytes::from_static(start));
+            // Each batch takes a new view, because a view can expire while the disk is full.
+            loop {
+                let writes = own_records(&self.store.view(), from, end)?;
+                let Some((last, _)) = writes.last() else { break };
+                from = Bound::Excluded(last.clone());
+                self.write_to_successor(store, Batch { writes, mark }, await_space)?;
             }
         }
-        writes.append(&mut core.writes);
+        let core = &mut self.core;
+        let mut writes = std::mem::take(&mut core.writes);
         // They name revisions of the old data.
         writes.push((SAMPLES_KEY, None));
         writes.push((STATE_KEY, Some(core.state.encode(core.cluster.feature_level))));
-        store.write(Batch { writes, mark })
+        self.write_to_successor(store, Batch { writes, mark }, await_space)
     }
 
     fn switch_to(&mut self, store: S) -> Result<(), Fatal> {

@@ -3,7 +3,7 @@
 //! Invariants:
 //! - Entries are applied in index order, each once; term, index, revision, configuration and digest stand in the
 //!   same batch as what they describe. After a crash the machine opens at a whole batch and takes the entries
-//!   after it again. Versions that were written ahead of their batch ([`parts`]) are removed first.
+//!   after it again. Versions that were written ahead of their batch ([`parts`]) are hidden until then.
 //! - Everything in the store but the removal mark and the removed history is a function of the applied entries.
 //! - A reader never sees part of a batch.
 //! - After a [`Fatal`] error nothing more is applied.
@@ -17,6 +17,7 @@ mod follow;
 mod founding;
 mod gaps;
 mod install;
+mod output;
 mod parts;
 mod pending;
 mod prefetch;
@@ -56,10 +57,13 @@ use crate::site::chain::Chain;
 use crate::state::{
     CONFIGURATION_KEY, ClusterState, FORMAT, SAMPLES_KEY, STATE_KEY, State, StateError, TERMS_KEY,
 };
+use crate::state_view::StateView;
 use crate::term_marks::TermMarks;
 use crate::terms::Terms;
 use crate::timeline::Timeline;
 pub use founding::Founding;
+pub use output::AwaitSpace;
+use output::Output;
 use removal::Removal;
 pub use room::MemoryLimit;
 pub use skip::SkipEntry;
@@ -288,6 +292,21 @@ impl<S: Store> StateMachine<S> {
     /// Opens what the store holds; an empty store is the state before the first entry. Apply the log's entries
     /// after [`StateMachine::applied`] next.
     pub fn open(store: S, options: Options) -> Result<Self, OpenError> {
+        let mut machine = Self::resume(store, options)?;
+        if machine.core.first_leftover.is_some() {
+            let output = Output {
+                store: &machine.store,
+                await_space: &|_, _| false,
+            };
+            machine.core.roll_back(&output)?;
+            machine.publish();
+        }
+        Ok(machine)
+    }
+
+    /// Like [`StateMachine::open`], but writes nothing, and so works on a full disk. The parts of an unfinished revision stay in
+    /// the store, so the caller must change it only by applying entries.
+    pub fn resume(store: S, options: Options) -> Result<Self, OpenError> {
         let view = store.view();
         let (state, feature_level) = match view.get(&STATE_KEY)? {
             Some(record) => State::decode(&record)?,
@@ -300,8 +319,8 @@ impl<S: Store> StateMachine<S> {
             });
         }
         store.allow_level(feature_level);
-        parts::roll_back(&store, &state)?;
-        let view = store.view();
+        let first_leftover = parts::first_leftover(&store, &state)?;
+        let view = StateView::new(view, first_leftover);
         let configuration = view.get(&CONFIGURATION_KEY)?.unwrap_or_default();
         let cluster = Arc::new(ClusterState::load(&view, feature_level)?);
         let auth = Arc::new(AuthState::load(&view)?);
@@ -358,6 +377,7 @@ impl<S: Store> StateMachine<S> {
             leases,
             following,
             parts,
+            first_leftover,
             ..Core::new(Arc::clone(&shared))
         };
         Ok(StateMachine {
@@ -466,6 +486,11 @@ impl<S: Store> StateMachine<S> {
         }
     }
 
+    /// The disk space that the ends of all leases take until they are compacted, without compression.
+    pub fn lease_ending_bytes(&self) -> u64 {
+        self.core.leases.ending_bytes()
+    }
+
     /// A handle for readers; it stays valid when [`StateMachine::replace`] puts another state in.
     pub fn reader(&self) -> Reader<S> {
         Reader::new(Arc::clone(&self.shared))
@@ -532,9 +557,15 @@ impl<S: Store> StateMachine<S> {
         }
         // A memtable that is sealed now takes the horizon with it.
         self.report_horizon();
-        self.store.maintain()?;
+        if let Err(error) = self.store.maintain() {
+            // The readers' view would otherwise hold the files that merges replace to make room.
+            if error == StoreError::NoSpace {
+                self.publish();
+            }
+            return Err(error);
+        }
         let records_max = self.removal.allowance(now_ms, self.options.removals_per_second);
-        let view = self.store.view();
+        let view = self.core.view_of(&self.store);
         let index_bytes = self
             .options
             .key_index_bytes

@@ -209,7 +209,8 @@ impl<S: Store> StateMachine<S> {
         let core = &self.core;
         // A failover compacts too, but no changes lead across its jump of revisions.
         let reign = copied_reign(before.following.as_deref());
-        if reign.is_some() && reign == copied_reign(core.following.as_deref()) {
+        let has_compacted = before.state.compacted != core.state.compacted;
+        if has_compacted && reign.is_some() && reign == copied_reign(core.following.as_deref()) {
             let span = Span::new(
                 self.store.view(),
                 &core.timeline.times,

@@ -73,9 +73,4 @@ impl Room {
     pub fn written(&mut self) {
         self.unwritten = self.bytes().max(1);
     }
-
-    /// The store has no space for more than one batch: the rest of this call stays in memory.
-    pub fn hold_writes(&mut self) {
-        self.unwritten = usize::MAX;
-    }
 }

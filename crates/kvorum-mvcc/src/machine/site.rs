@@ -9,6 +9,7 @@ use kvorum_store::{Store, StoreError, View};
 
 use super::core::Core;
 use super::follow::IGNORED;
+use super::output::Output;
 use crate::auth::AuthState;
 use crate::events::RevisionEvents;
 use crate::features::AUTHORS;
@@ -154,7 +155,7 @@ impl<V: View> Core<V> {
     /// Returns whether the step took effect as a whole.
     pub(super) fn site_step(
         &mut self,
-        store: &impl Store<View = V>,
+        output: &Output<'_, impl Store<View = V>>,
         following: &mut Following,
         step: SiteStep,
     ) -> Result<bool, StoreError> {
@@ -201,7 +202,7 @@ impl<V: View> Core<V> {
                 }
                 site.copied = changes.position;
                 return self.copy_changes(
-                    store,
+                    output,
                     following,
                     &changes.leases,
                     &changes.events,

@@ -11,6 +11,7 @@ use kvorum_model::{
 use kvorum_store::{Store, View};
 
 use super::core::{Core, check_key};
+use super::output::Output;
 use crate::read::{ReadError, Source, check_bounds, check_revision_in_txn, holds};
 
 /// The keys that the operations of a transaction have written so far.
@@ -24,14 +25,14 @@ impl<V: View> Core<V> {
     /// Applies a transaction.
     pub(super) fn txn(
         &mut self,
-        store: &impl Store<View = V>,
+        output: &Output<'_, impl Store<View = V>>,
         request: TxnRequest,
     ) -> Result<TxnResponse, ReadError> {
         let mut path = Vec::new();
         self.choose(&request, &mut path)?;
         self.check(&request, &mut path.iter().copied())?;
         self.check_keys(&request, &mut path.iter().copied(), &mut Written::default())?;
-        let response = self.run_ops(store, request, &mut path.iter().copied());
+        let response = self.run_ops(output, request, &mut path.iter().copied());
         assert!(
             matches!(response, Ok(_) | Err(ReadError::Store(_))),
             "a transaction is refused before it writes"
@@ -116,7 +117,7 @@ impl<V: View> Core<V> {
 
     fn run_ops(
         &mut self,
-        store: &impl Store<View = V>,
+        output: &Output<'_, impl Store<View = V>>,
         request: TxnRequest,
         path: &mut impl Iterator<Item = bool>,
     ) -> Result<TxnResponse, ReadError> {
@@ -131,10 +132,10 @@ impl<V: View> Core<V> {
             responses.push(match op {
                 RequestOp::Range(range) => ResponseOp::Range(self.answer_range(&range)?),
                 RequestOp::Put(put) => ResponseOp::Put(self.put_key(put)?),
-                RequestOp::DeleteRange(delete) => ResponseOp::DeleteRange(self.delete_keys(store, delete)?),
-                RequestOp::Txn(nested) => ResponseOp::Txn(self.run_ops(store, nested, path)?),
+                RequestOp::DeleteRange(delete) => ResponseOp::DeleteRange(self.delete_keys(output, delete)?),
+                RequestOp::Txn(nested) => ResponseOp::Txn(self.run_ops(output, nested, path)?),
             });
-            self.write_part_if_due(store)?;
+            self.write_part_if_due(output, &|_| 0)?;
         }
         Ok(TxnResponse { succeeded, responses })
     }

@@ -45,7 +45,7 @@ impl Warmup {
     pub fn step<V: View>(
         &mut self,
         core: &mut Core<V>,
-        view: &V,
+        view: &impl View,
         key_index_bytes: usize,
     ) -> Result<(), StoreError> {
         self.check_memory(core, key_index_bytes);
@@ -99,7 +99,7 @@ impl Warmup {
     fn walk<V: View>(
         &mut self,
         core: &mut Core<V>,
-        view: &V,
+        view: &impl View,
         records_max: usize,
     ) -> Result<bool, StoreError> {
         let end = Bound::Excluded(vec![DATA + 1].into());

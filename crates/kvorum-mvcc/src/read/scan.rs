@@ -9,6 +9,7 @@ use kvorum_store::{LazyIter, StoreError, View, work};
 use crate::cache::KeyFilter;
 use crate::keys::Metadata;
 use crate::layout::{after, data_bounds, data_key, data_prefix, is_live, only, read_record, split_data_key};
+use crate::state_view::StateView;
 
 /// Versions of one key that are walked over before the rest of them is jumped over. A jump opens the range anew, which
 /// costs as much as about this many steps (measured: 70 us against 0.75 us): at worst, twice the better of the two.
@@ -199,7 +200,7 @@ impl<V: View> Iterator for RawScan<'_, V> {
 
 /// Records of a range in key order, at one revision, with bounded memory; see
 /// [`ReadView::scan`](crate::ReadView::scan).
-pub struct Scan<'a, V>(pub(super) RawScan<'a, V>);
+pub struct Scan<'a, V>(pub(super) RawScan<'a, StateView<V>>);
 
 impl<V: View> Iterator for Scan<'_, V> {
     type Item = Result<KeyValue, StoreError>;

@@ -26,13 +26,15 @@ use crate::layout::{data_key, read_record};
 use crate::leases::{LeaseRecord, first_stored_key, stored_keys, stored_lease, stored_leases};
 use crate::site::backlog::Backlog;
 use crate::state::{ClusterState, State};
+use crate::state_view::StateView;
 use crate::term_marks::TermMarks;
 use crate::terms::Terms;
 use crate::timeline::Times;
 
 /// One published state: everything in it is of the same applied entry.
+#[derive(Clone)]
 pub(crate) struct Published<V> {
-    pub view: V,
+    pub view: StateView<V>,
     pub state: State,
     pub configuration: Bytes,
     pub cluster: Arc<ClusterState>,
@@ -485,7 +487,7 @@ impl<S: Store> ReadView<S> {
         (&self.published, &self.shared)
     }
 
-    pub(super) fn store_view(&self) -> &S::View {
+    pub(super) fn store_view(&self) -> &StateView<S::View> {
         &self.published.view
     }
 

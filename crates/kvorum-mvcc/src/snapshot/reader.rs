@@ -12,13 +12,14 @@ use crate::machine::StateMachine;
 use crate::read::{Published, ReadView};
 use crate::retention::Retention;
 use crate::site::levels::{as_sent, is_sent};
+use crate::state_view::StateView;
 
 /// Yields the frames of a snapshot, one a call; on any thread, while entries are applied elsewhere.
 ///
 /// It holds a store view for as long as it lives. The same state gives the same bytes for a chunk again, so a transfer
 /// that broke off resumes with [`SnapshotReader::resume`].
 pub struct SnapshotReader<V> {
-    view: V,
+    view: StateView<V>,
     header: SnapshotHeader,
     /// The feature level of the state. The header has a lower one if the snapshot is for an older site.
     own_level: u32,

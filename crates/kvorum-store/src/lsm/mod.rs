@@ -397,6 +397,17 @@ impl Shared {
         writer.active.size() + lock(&self.structure).sealed_bytes()
     }
 
+    /// Waits until the memtables may take another batch.
+    #[inline]
+    fn limit_unflushed(&self, writer: &mut Writer) -> Result<(), Fault> {
+        if writer.active.size() >= writer.seal_bytes
+            && self.unflushed_bytes(writer) >= self.options.unflushed_bytes_max()
+        {
+            self.make_room(writer)?;
+        }
+        Ok(())
+    }
+
     /// Waits until the active memtable may be sealed, and seals it.
     fn make_room(&self, writer: &mut Writer) -> Result<(), Fault> {
         self.as_backpressure(|| self.wait_for_room())?;
@@ -446,11 +457,7 @@ impl Store for LsmStore {
         let shared = &*self.shared;
         shared.check()?;
         let mut writer = lock(&shared.writer);
-        if writer.active.size() >= writer.seal_bytes
-            && shared.unflushed_bytes(&writer) >= shared.options.unflushed_bytes_max()
-        {
-            shared.make_room(&mut writer)?;
-        }
+        shared.limit_unflushed(&mut writer)?;
         assert!(
             batch.mark >= writer.mark,
             "a batch took the mark from {} back to {}",
@@ -473,6 +480,10 @@ impl Store for LsmStore {
         writer.mark = batch.mark;
         shared.published.advance(number + 1);
         Ok(())
+    }
+
+    fn admit_write(&self) -> Result<(), StoreError> {
+        Ok(self.shared.limit_unflushed(&mut lock(&self.shared.writer))?)
     }
 
     fn view(&self) -> LsmView {

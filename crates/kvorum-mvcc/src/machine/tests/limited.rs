@@ -19,7 +19,7 @@ type Machine = StateMachine<MemStore>;
 const LEVELS: [u32; 2] = [READS_NOT_REPLICATED - 1, READS_NOT_REPLICATED];
 
 /// The member of [`entry`] answers; any other does not.
-fn limit(machine: &mut Machine, answers: bool, bytes: usize) {
+pub(super) fn limit(machine: &mut Machine, answers: bool, bytes: usize) {
     machine.limit_memory(MemoryLimit::new(if answers { 7 } else { 1 }, 8, bytes));
 }
 
@@ -37,7 +37,7 @@ fn answers(machine: &mut Machine, outcome: ApplyOutcome) -> Vec<Applied> {
 }
 
 /// A machine with `keys` values of 1,000 bytes, all under one lease, and a limit of 4,000 bytes.
-fn filled(level: u32, keys: usize, has_index: bool) -> Machine {
+pub(super) fn filled(level: u32, keys: usize, has_index: bool) -> Machine {
     let mut machine = open(MemStore::lazy());
     if has_index {
         machine.maintenance(0).unwrap();
@@ -61,7 +61,7 @@ fn next(machine: &mut Machine, command: Command) -> ApplyOutcome {
     machine.apply(&[entry(machine.applied().1 + 1, command)]).unwrap()
 }
 
-fn delete_all(prev_kv: bool) -> Command {
+pub(super) fn delete_all(prev_kv: bool) -> Command {
     let range = KeyRange::prefix(b"k");
     Command::DeleteRange(DeleteRangeRequest { range, prev_kv })
 }
@@ -76,7 +76,7 @@ fn put_and_list(range: RangeRequest) -> Command {
     })
 }
 
-fn all_keys() -> RangeRequest {
+pub(super) fn all_keys() -> RangeRequest {
     RangeRequest {
         range: KeyRange::prefix(b"k"),
         ..RangeRequest::default()

@@ -9,6 +9,7 @@ mod deletion_size;
 mod differential;
 mod expiry;
 mod follow;
+mod full_disk;
 mod gaps;
 mod join_tokens;
 mod limited;
@@ -75,7 +76,7 @@ fn open_with(store: MemStore, cache_bytes: usize) -> StateMachine<MemStore> {
         cache_bytes,
         ..Options::default()
     };
-    StateMachine::open(store, options).unwrap()
+    StateMachine::resume(store, options).unwrap()
 }
 
 /// Applies one command as the next entry.

@@ -10,7 +10,7 @@ use crate::{ApplyOutcome, FEATURE_LEVEL, Founding, LeaseChange, SITES, Store};
 
 type Machine = StateMachine<MemStore>;
 
-fn entry_of(machine: &Machine, ahead: u64, content: Content) -> ApplyEntry {
+pub(super) fn entry_of(machine: &Machine, ahead: u64, content: Content) -> ApplyEntry {
     ApplyEntry {
         index: machine.applied().1 + 1 + ahead,
         term: machine.applied().0.max(1),
@@ -22,11 +22,11 @@ pub(super) fn commit(machine: &mut Machine, content: impl Into<Content>) -> Appl
     machine.apply(&[entry_of(machine, 0, content.into())]).unwrap()
 }
 
-fn state(machine: &Machine) -> Following {
+pub(super) fn state(machine: &Machine) -> Following {
     Following::clone(&machine.reader().view().following().unwrap_or_default())
 }
 
-fn part(step: Step, sequence: u64) -> Content {
+pub(super) fn part(step: Step, sequence: u64) -> Content {
     Content::StandbyPart(step.parts(sequence, usize::MAX).remove(0))
 }
 
@@ -78,7 +78,7 @@ pub(super) fn snapshot_for(source: &Machine, feature_level: u32) -> Vec<u8> {
     bytes
 }
 
-fn installation() -> SiteStep {
+pub(super) fn installation() -> SiteStep {
     let card = Card {
         id: 1,
         ..Card::default()
