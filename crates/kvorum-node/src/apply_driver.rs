@@ -4,6 +4,8 @@
 //! Entries are applied in slices that end at the indexes at which digests are compared, so that each replica
 //! has its digest at just these.
 
+use std::cell::RefCell;
+
 use kvorum_mvcc::{Applied, ApplyEntry, AuthChange, Payload, RevisionEvents, StateMachine, Store};
 use kvorum_raft::{ConfigEntry, Configuration, Entry, EntryKind, LogId, SnapshotMeta};
 
@@ -69,6 +71,16 @@ impl<S: Store> ApplyDriver<S> {
 
     /// Applies entries that follow the last applied one.
     pub fn apply(&mut self, entries: Vec<Entry>) -> Result<Applications, ApplyError> {
+        self.apply_waiting(entries, &mut |_, _| false)
+    }
+
+    /// Like [`ApplyDriver::apply`], but a full disk is an error only if [`await_space`](kvorum_mvcc::AwaitSpace) gives up.
+    pub fn apply_waiting(
+        &mut self,
+        entries: Vec<Entry>,
+        await_space: &mut dyn FnMut(&S, u64) -> bool,
+    ) -> Result<Applications, ApplyError> {
+        let await_space = RefCell::new(await_space);
         let mut done = Applications::default();
         let before = self.machine.cluster_version();
         let entries = entries
@@ -81,7 +93,7 @@ impl<S: Store> ApplyDriver<S> {
             let (slice, tail) = rest.split_at((to_agreed as usize).min(rest.len()));
             let mut outcome = self
                 .machine
-                .apply(slice)
+                .apply_waiting(slice, &|store, bytes| await_space.borrow_mut()(store, bytes))
                 .map_err(|error| ApplyError::Machine(error.to_string()))?;
             done.replies.append(&mut outcome.replies);
             done.events.append(&mut outcome.events);

@@ -14,7 +14,7 @@
 //! `installs` (received snapshots), `housekeeping` (sessions, compaction, digests), `clock` (cluster time), `wire` (peer messages),
 //! `slowness` (a member that is slower than the majority), `retention` (the log for snapshot transfers), `damage` (a
 //! damaged store), `deletions` (whether a deletion fits on the disks),
-//! `preference` (who should lead), `health`, [`discovery`] (a cluster that looks after itself),
+//! `preference` (who should lead), `health`, [`space`] (the reserve and the quota), [`discovery`] (a cluster that looks after itself),
 //! [`peers`] (what members decide about each other, beside the replica), [`adoption`] (whose etcd data they take over),
 //! [`history`] (whether two members have committed the same entries, and which one stops if not).
 
@@ -47,6 +47,7 @@ mod reserved_ids;
 mod retention;
 pub mod shell;
 mod slowness;
+pub mod space;
 mod status;
 mod term_messages;
 mod upgrade;

@@ -27,9 +27,7 @@ pub(crate) mod moves;
 pub(crate) mod notes;
 pub(crate) mod ownership;
 pub(crate) mod placement;
-pub(crate) mod quota;
 pub(crate) mod recovery;
-pub(crate) mod reserve;
 pub(crate) mod space;
 pub(crate) mod yielded;
 

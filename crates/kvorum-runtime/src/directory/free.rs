@@ -9,8 +9,8 @@ use kvorum_api::condition::Condition;
 use kvorum_api::metrics::Metrics;
 use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_metrics::Exposition;
+use kvorum_node::space::{Disks, Reserve};
 
-use super::reserve::Reserve;
 use super::space::{SpaceWatch, mebibytes};
 use crate::threads::inbox::{Notice, NoticeSender};
 
@@ -131,7 +131,7 @@ pub(crate) async fn report_free_space(
         } else {
             0
         };
-        notices(Notice::Writable(space.is_writable()));
+        notices(Notice::Writable(space.full_parts().is_writable()));
         notices(Notice::Space {
             free_bytes: free_bytes.saturating_sub(reserved),
             store_bytes,

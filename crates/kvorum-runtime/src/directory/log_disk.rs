@@ -11,12 +11,13 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use kvorum_node::space::{Disks, Part};
 use kvorum_wal::disk::{ListedFile, LockError, RealFile, RealLock, is_no_space};
 use kvorum_wal::{Disk, DiskFile, RealDisk};
 
 use crate::directory::claim::Anchors;
 use crate::directory::log_files::{LogFiles, TrackedFile};
-use crate::directory::space::{Part, SpaceWatch};
+use crate::directory::space::SpaceWatch;
 
 /// Pause between two attempts on a full disk.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);

@@ -28,7 +28,7 @@ pub(crate) fn recover(
         tracing::warn!("restored the missing or damaged copy of the vote from the log");
     }
     let opened = directory.open_store(&recovered, store_options)?;
-    let why = match opened.map(|store| StateMachine::open(store, machine_options.clone())) {
+    let why = match opened.map(|store| StateMachine::resume(store, machine_options.clone())) {
         Err(why) | Ok(Err(OpenError::Store(StoreError::Corrupt(why)))) => why,
         Ok(Err(error)) => return Err(StartError::other(error)),
         Ok(Ok(machine)) => {
@@ -39,7 +39,7 @@ pub(crate) fn recover(
             let replica = replica.map_err(StartError::other)?;
             if let Some(record) = install {
                 let store = replica.apply.machine().store();
-                store.clear_install_record(record).map_err(StartError::other)?;
+                settle_install(store, record).map_err(StartError::other)?;
             }
             return Ok((replica, None));
         }
@@ -53,6 +53,15 @@ pub(crate) fn recover(
         return Err(directory.damaged_alone(&why));
     }
     Ok((replica, Some(why)))
+}
+
+/// Clears the record of an install to which the log has been reset. On a full disk the record stays until a later start. That is
+/// harmless, because recovery ignores the record of an entry that the log has.
+pub(crate) fn settle_install(store: &LsmStore, record: lsm::InstallRecord) -> Result<(), StoreError> {
+    match store.clear_install_record(record) {
+        Err(StoreError::NoSpace) => Ok(()),
+        other => other,
+    }
 }
 
 /// Applies the entries of a replica's log up to `last`.

@@ -1,36 +1,14 @@
 //! Tracks whether the log's disk and the store's disk are full. Notifies the replica when either becomes full, and when
 //! both have space again. Also logs each change.
 
-use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
 use kvorum_node::Input;
+use kvorum_node::space::{Disks, FullParts, Part, Reserve};
 
 use super::free::Free;
-use super::reserve::Reserve;
 use crate::threads::inbox::InputSender;
-
-/// The parts of a member that need disk space.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Part {
-    /// Preallocation of new log segments.
-    Log,
-    Store,
-    /// Writes into preallocated log segments. They can run out of space only on a copy-on-write file system.
-    Claimed,
-    /// The store can still write, but only into its reserve.
-    Reserve,
-}
-
-impl fmt::Display for Part {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Part::Log | Part::Claimed => "log",
-            Part::Store | Part::Reserve => "store",
-        })
-    }
-}
 
 /// The free space that the log or the store needs to recover from a full disk.
 pub(crate) struct Need {
@@ -49,7 +27,8 @@ impl Need {
         let advice = match shortage {
             Shortage::Bytes => "delete keys and run `kvorum compact REVISION`, or add space",
             Shortage::Reserve => {
-                "the reserve is used up, so deleting keys may free nothing: add space, or use `kvorum member replace NAME`"
+                "the reserve is used up, so deleting keys may free nothing: add space, or use `kvorum member replace NAME` if \
+                 the other members have a quorum and space"
             }
             Shortage::Quota { shown_bytes } => {
                 return format!(
@@ -109,7 +88,7 @@ pub(crate) struct SpaceWatch {
     log: Need,
     store: Need,
     is_one_disk: bool,
-    full: Mutex<[bool; 4]>,
+    full: Mutex<FullParts>,
     reserve: Mutex<Reserve>,
     inbox: InputSender,
 }
@@ -135,51 +114,34 @@ impl SpaceWatch {
         &self.store.dir
     }
 
-    pub(crate) fn is_one_disk(&self) -> bool {
-        self.is_one_disk
-    }
-
     pub(crate) fn reserve(&self) -> Reserve {
         *self.reserve.lock().expect("no panic while held")
     }
 
-    /// A part whose disk is full. The store comes first.
-    fn full_part(&self) -> Option<Part> {
-        let full = *self.full.lock().expect("no panic while held");
-        [Part::Reserve, Part::Store, Part::Log, Part::Claimed]
-            .into_iter()
-            .find(|part| full[*part as usize])
-    }
-
-    pub(crate) fn is_full(&self) -> bool {
-        self.full_part().is_some()
-    }
-
     /// Whether the log cannot claim its next segment.
     pub(crate) fn is_log_full(&self) -> bool {
-        self.full.lock().expect("no panic while held")[Part::Log as usize]
-    }
-
-    /// Whether log and store get the space that they ask for, if only from the reserve.
-    pub(crate) fn is_writable(&self) -> bool {
-        let full = *self.full.lock().expect("no panic while held");
-        [Part::Store, Part::Log, Part::Claimed]
-            .into_iter()
-            .all(|part| !full[part as usize])
-    }
-
-    /// Whether writes wait for space that the store could give back.
-    pub(crate) fn is_store_disk_full(&self) -> bool {
-        self.full_part()
-            .is_some_and(|part| self.is_one_disk || matches!(part, Part::Reserve | Part::Store))
+        self.full_parts().contains(Part::Log)
     }
 
     /// What ends the lack of space, if a disk is full.
     pub(crate) fn remedy(&self) -> Option<String> {
-        let part = self.full_part()?;
+        let full = self.full_parts();
+        let part = full.first()?;
         let need = self.need(part);
-        let is_store_stuck = self.full.lock().expect("no panic while held")[Part::Store as usize];
-        Some(need.remedy(Shortage::of(part, Free::of(&need.dir), &need, is_store_stuck)))
+        Some(need.remedy(self.shortage(part, &need, full)))
+    }
+
+    fn shortage(&self, part: Part, need: &Need, full: FullParts) -> Shortage {
+        // The store reports a full disk only when all of its memtables are taken. Its flushes fail long before that.
+        let unwritten_bytes = self.reserve().unwritten_bytes;
+        let cannot_flush = unwritten_bytes > self.store.bytes
+            && self.free_bytes().is_some_and(|free| free < self.store.bytes);
+        Shortage::of(
+            part,
+            Free::of(&need.dir),
+            need,
+            cannot_flush || full.contains(Part::Store),
+        )
     }
 
     fn need(&self, part: Part) -> Need {
@@ -189,7 +151,7 @@ impl SpaceWatch {
                 dir: self.log.dir.clone(),
             },
             Part::Store | Part::Reserve => Need {
-                bytes: self.store.bytes + self.reserve().resumes_at(),
+                bytes: self.store.bytes.max(self.reserve().unwritten_bytes) + self.reserve().resumes_at(),
                 dir: self.store.dir.clone(),
             },
         }
@@ -212,27 +174,40 @@ impl SpaceWatch {
     /// Whether the store lacks the part of its reserve that the log must leave to it. A start can cause that, because the log claims a
     /// new segment before the size of the store is known.
     pub(crate) fn needs_log_spare(&self) -> bool {
-        self.is_full() && Free::of(&self.log.dir).is_some_and(|free| free.bytes < self.log_floor())
+        self.full_parts().any() && Free::of(&self.log.dir).is_some_and(|free| free.bytes < self.log_floor())
+    }
+}
+
+impl Disks for SpaceWatch {
+    fn free_bytes(&self) -> Option<u64> {
+        Free::of(&self.store.dir).map(|free| free.bytes)
     }
 
-    pub(crate) fn report_reserve(&self, reserve: Reserve) {
+    fn is_one_disk(&self) -> bool {
+        self.is_one_disk
+    }
+
+    fn full_parts(&self) -> FullParts {
+        *self.full.lock().expect("no panic while held")
+    }
+
+    fn set_reserve(&self, reserve: Reserve) {
         *self.reserve.lock().expect("no panic while held") = reserve;
-        self.report(Part::Reserve, reserve.is_reached);
     }
 
-    /// Reports that a part's disk is full, or has space again.
-    pub(crate) fn report(&self, part: Part, full: bool) {
+    fn report(&self, part: Part, full: bool) {
         let mut parts = self.full.lock().expect("no panic while held");
-        let before = parts.contains(&true);
-        let was_full = std::mem::replace(&mut parts[part as usize], full);
+        let before = parts.any();
+        let was_full = parts.contains(part);
+        parts.set(part, full);
         if full && !was_full {
             let need = self.need(part);
-            let shortage = Shortage::of(part, Free::of(&need.dir), &need, parts[Part::Store as usize]);
+            let shortage = self.shortage(part, &need, *parts);
             tracing::error!("{}", need.disk_full_message(part, shortage));
         } else if was_full && !full {
             tracing::info!("the {part}'s disk has space again");
         }
-        let exhausted = parts.contains(&true);
+        let exhausted = parts.any();
         if exhausted != before {
             // Sent while the lock is held, so that the replica receives the changes in order.
             (self.inbox)(Input::Space { exhausted });

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use kvorum_node::peers::Backoff;
@@ -10,7 +11,7 @@ use kvorum_raft::Configuration;
 
 use crate::directory::identity::{Identity, configured_member_id};
 use crate::directory::{Directory, others};
-use crate::ending::End;
+use crate::ending::{End, StartError};
 use crate::member::shutdown::Ending;
 use crate::peers::PeerNet;
 use crate::threads::rebuild::Rebuilder;
@@ -29,14 +30,21 @@ pub(crate) fn cluster_watcher(
         net.shared.runtime.spawn(greeting);
     }
     let directory = Mutex::new(directory);
+    let is_unsaved = AtomicBool::new(false);
     Box::new(move |cluster| {
+        let mut directory = directory.lock().expect("no panic while held");
         if let Some(uuid) = net.learn(cluster) {
-            let mut directory = directory.lock().expect("no panic while held");
             directory.identity.cluster_uuid = uuid;
+            is_unsaved.store(true, Ordering::Relaxed);
+        }
+        if is_unsaved.load(Ordering::Relaxed) {
             // Storing the UUID blocks the replica for an fsync, but happens only once. Meanwhile, `block_in_place`
             // keeps the peer connections running on another thread.
-            if let Err(error) = tokio::task::block_in_place(|| directory.store_identity()) {
-                ending.report(End::Fatal(error.to_string()));
+            match tokio::task::block_in_place(|| directory.store_identity()) {
+                Ok(()) => is_unsaved.store(false, Ordering::Relaxed),
+                // The log has the UUID too, so this can wait for the next change of the cluster.
+                Err(StartError::NoSpace { .. }) => {}
+                Err(error) => ending.report(End::Fatal(error.to_string())),
             }
         }
     })

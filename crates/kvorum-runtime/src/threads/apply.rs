@@ -12,14 +12,14 @@ use kvorum_model::Error;
 use kvorum_mvcc::lsm::{InstallRecord, Scrub};
 use kvorum_mvcc::watch::Previous;
 use kvorum_mvcc::{Applied, LsmStore, Store, StoreError};
+use kvorum_node::space::QuotaMeter;
 use kvorum_node::{ApplyDriver, Input, Staged};
 use kvorum_raft::{Entry, LogId, SnapshotMeta};
 use tokio::sync::oneshot;
 
-use crate::directory::quota::{Compaction, QuotaMeter};
-use crate::directory::reserve::ReserveKeeper;
-use crate::directory::space::{Part, SpaceWatch};
+use crate::directory::recovery::settle_install;
 use crate::peers::snapshots::{Built, Stage};
+use crate::threads::apply_space::ApplierSpace;
 use crate::threads::clock;
 use crate::threads::inbox::InputSender;
 use crate::threads::rebuild::Rebuilder;
@@ -30,8 +30,6 @@ const IDLE: Duration = Duration::from_millis(50);
 const BETWEEN_REMOVALS: Duration = Duration::from_millis(5);
 /// Queued entries are merged into one batch until the batch has this many entries.
 const ENTRIES_MAX: usize = 8192;
-/// Interval between checks whether a full disk has space again.
-const SPACE_RETRY: Duration = Duration::from_millis(250);
 /// How often the store's metrics are published, in ms.
 const METRICS_INTERVAL_MS: u64 = 200;
 
@@ -77,15 +75,10 @@ pub(crate) struct Applier {
     pub(crate) metrics_at: u64,
     /// The log index up to which the store is flushed, as last reported to the replica.
     pub(crate) flushed_told: u64,
-    /// Whether the store cannot flush because its disk is full.
-    pub(crate) full: bool,
-    /// Bytes of entries applied since the disk became full.
-    pub(crate) since_full: usize,
     /// Maximum bytes of entries to apply between two maintenance steps; a fraction of the memtable size. This limits
     /// how much unflushed data builds up in memory before maintenance detects a full disk.
     pub(crate) piece_bytes: usize,
-    pub(crate) space: Arc<SpaceWatch>,
-    pub(crate) reserve: ReserveKeeper,
+    pub(crate) space: ApplierSpace,
     pub(crate) quota: QuotaMeter,
     /// Pending defragmentation requests.
     pub(crate) defragmenting: Vec<oneshot::Sender<Rewrite>>,
@@ -188,7 +181,7 @@ impl Applier {
     /// How long to wait for work before the next maintenance step.
     fn pause(&self) -> Duration {
         let machine = self.driver.machine();
-        if self.full {
+        if self.space.keeper.is_store_full() {
             IDLE
         } else if !self.defragmenting.is_empty() || machine.is_warming_up() {
             Duration::ZERO
@@ -200,7 +193,7 @@ impl Applier {
     }
 
     /// Applies entries in pieces of about `piece_bytes`, and runs maintenance between the pieces to detect a full disk.
-    /// Otherwise, a large batch that cannot be flushed could exceed the store's memory limit and stop the member.
+    /// Otherwise, a large batch that cannot be flushed could exceed the store's memory limit.
     fn apply(&mut self, entries: Vec<Entry>) -> Result<(), String> {
         let mut piece = Vec::new();
         let mut bytes = 0;
@@ -215,20 +208,18 @@ impl Applier {
         self.apply_piece(piece, bytes)
     }
 
-    /// Applies one piece of a batch. While the disk is full, applied entries cannot be flushed and stay in memory. If
-    /// this piece would bring their total above `piece_bytes`, the call first blocks until the disk has space.
+    /// Applies one piece of a batch. While the disk is full, applied entries stay in the store's memtables. Once those are all
+    /// taken, the call blocks until the disk has space.
     fn apply_piece(&mut self, entries: Vec<Entry>, bytes: usize) -> Result<(), String> {
-        if self.full {
-            self.since_full += bytes;
-        }
-        while self.full && self.since_full > self.piece_bytes {
-            std::thread::park_timeout(SPACE_RETRY);
-            self.maintain()?;
-        }
         let started = Instant::now();
         self.driver.machine_mut().set_watched(self.watch.has_streams());
-        let done = self.driver.apply(entries).map_err(|error| error.to_string())?;
-        self.reserve.note_applied(bytes);
+        let done = self
+            .driver
+            .apply_waiting(entries, &mut |store, needed_bytes| {
+                self.space.wait(store, needed_bytes)
+            })
+            .map_err(|error| error.to_string())?;
+        self.space.keeper.note_applied(bytes);
         self.metrics.note_apply(started.elapsed());
         let unread = self.driver.machine_mut().take_unread();
         self.metrics.note_applied(&done.replies);
@@ -282,7 +273,7 @@ impl Applier {
     /// Runs one step of a defragmentation. Entries are applied between the steps. All pending defragmentation requests
     /// are completed together.
     fn defragment(&mut self) -> Result<(), String> {
-        if self.defragmenting.is_empty() || self.full {
+        if self.defragmenting.is_empty() || self.space.keeper.is_store_full() {
             return Ok(());
         }
         let machine = self.driver.machine_mut();
@@ -309,11 +300,18 @@ impl Applier {
         let machine =
             machine.ok_or_else(|| format!("cannot install the snapshot at {last:?}: it is not staged"))?;
         let (store, record) = (machine.store(), record_of(last));
-        let replaced = match self.rebuilder.is_damaged() {
-            true => store
-                .replace_damaged(record)
-                .map(|aside| self.rebuilder.end(&aside)),
-            false => store.make_current(record),
+        // The snapshot is on the disk already, but the switch to it writes a small file.
+        let replaced = loop {
+            let attempt = if self.rebuilder.is_damaged() {
+                store
+                    .replace_damaged(record)
+                    .map(|aside| self.rebuilder.end(&aside))
+            } else {
+                store.make_current(record)
+            };
+            if attempt != Err(StoreError::NoSpace) || !self.space.wait(store, 0) {
+                break attempt;
+            }
         };
         replaced.map_err(|error| error.to_string())?;
         let report = self.driver.install(machine);
@@ -326,7 +324,7 @@ impl Applier {
 
     fn settle(&mut self, last: LogId) -> Result<(), String> {
         let store = self.driver.machine().store();
-        let cleared = store.clear_install_record(record_of(last));
+        let cleared = settle_install(store, record_of(last));
         cleared.map_err(|error| error.to_string())
     }
 
@@ -335,21 +333,9 @@ impl Applier {
     fn maintain(&mut self) -> Result<(), String> {
         let started = Instant::now();
         let now_ms = clock::now() / 1000;
-        match self.driver.machine_mut().maintenance(now_ms) {
-            Ok(_) if self.full => {
-                (self.full, self.since_full) = (false, 0);
-                self.space.report(Part::Store, false);
-            }
-            Ok(_) => {}
-            Err(StoreError::NoSpace) if !self.full => {
-                self.full = true;
-                self.space.report(Part::Store, true);
-            }
-            Err(StoreError::NoSpace) => {}
-            Err(error) => return Err(error.to_string()),
-        }
-        self.reserve
-            .keep(self.driver.machine().store(), self.driver.applied().index, now_ms);
+        self.space
+            .maintain(self.driver.machine_mut(), now_ms)
+            .map_err(|error| error.to_string())?;
         self.defragment()?;
         let tally = self.driver.machine_mut().take_tally();
         self.metrics.note_store_work(tally, started);
@@ -368,20 +354,11 @@ impl Applier {
     fn publish_store_metrics(&mut self) {
         let machine = self.driver.machine();
         let store = machine.store().upkeep();
-        let compaction = Compaction {
-            revision: machine.compacted(),
-            removed: match machine.is_removing() {
-                true => machine.reader().view().removed(),
-                false => machine.compacted(),
-            },
-        };
         let metrics = StoreMetrics {
             disk_bytes: store.bytes_in_use + store.garbage_bytes,
             sessions: machine.sessions() as u64,
         };
-        let charged_bytes = self
-            .quota
-            .charge(store, compaction, || machine.store().request_survey());
+        let charged_bytes = self.quota.measure(machine, store);
         let upkeep = StoreUpkeep {
             store,
             exempt_bytes: metrics.disk_bytes - charged_bytes,

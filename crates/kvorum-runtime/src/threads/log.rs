@@ -9,11 +9,12 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
+use kvorum_node::space::{Disks, Part};
 use kvorum_node::{Input, LogDriver, LogReader};
 use kvorum_raft::{Persist, SnapshotMeta};
 use kvorum_wal::{Disk, Space, WalError};
 
-use crate::directory::space::{Part, SpaceWatch};
+use crate::directory::space::SpaceWatch;
 use crate::threads::inbox::InputSender;
 use crate::threads::log_metrics::LogMetrics;
 

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-use kvorum_client::proto::etcd::DeleteRangeRequest;
+use kvorum_client::proto::etcd::{DeleteRangeRequest, PutRequest, RequestOp, TxnRequest, request_op};
 use kvorum_client::proto::v1::CheckupRequest;
 use kvorum_client::{Client, Error, Options};
 use tokio::process::Command;
@@ -246,13 +246,18 @@ async fn deleting_frees_a_small_disk_whose_reserve_a_restart_has_taken() {
 
 /// Runs the member in a shell that starts it again, in the same file system, when it is killed.
 async fn start_twice_on_small_disk(member: &mut Member, mebibytes: u32) {
+    let dir = member.data_dir.clone();
+    start_twice_with_small_disk_at(member, &dir, mebibytes).await;
+}
+
+async fn start_twice_with_small_disk_at(member: &mut Member, dir: &Path, mebibytes: u32) {
     let serve = member.command(&[]);
     let mut twice = std::process::Command::new("sh");
     twice.args(["-c", "\"$@\"; exec \"$@\"", "sh"]);
     twice
         .arg(serve.as_std().get_program())
         .args(serve.as_std().get_args());
-    member.start_as(on_small_disk(&member.data_dir, mebibytes, &twice));
+    member.start_as(on_small_disk(dir, mebibytes, &twice));
     member.wait_for_status().await;
 }
 
@@ -307,6 +312,76 @@ async fn a_full_disk_does_not_keep_a_member_from_starting() {
         "{log}"
     );
     member.kill().await;
+}
+
+/// Another program has taken the reserve, and the end of the lease writes more than the memtables hold.
+#[tokio::test]
+async fn the_end_of_a_lease_waits_for_space_through_a_restart() {
+    let _turn = turn().await;
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let mut member = Member::new("n1", dir.path(), &["--memtable-bytes=1MiB"]);
+    let store = member.data_dir.join("store");
+    if !can_mount(&store).await {
+        return;
+    }
+    start_twice_with_small_disk_at(&mut member, &store, 256).await;
+    let client = member.client();
+    let lease = client.lease_grant(3600, 0).await.unwrap().id;
+    let put = |_| RequestOp {
+        request: Some(request_op::Request::RequestPut(PutRequest {
+            key: [b"k".to_vec(), incompressible(1000)].concat().into(),
+            lease,
+            ..PutRequest::default()
+        })),
+    };
+    for _ in 0..60 {
+        let success = (0..100).map(put).collect();
+        client
+            .txn(TxnRequest {
+                success,
+                ..TxnRequest::default()
+            })
+            .await
+            .unwrap();
+    }
+
+    // No merge frees space after this. A few parts of the deletion still fit.
+    run(&["defrag", "--endpoints", &member.client]).await;
+    let disk = PathBuf::from(format!("/proc/{}/root{}", member.pid(), store.display()));
+    let used_bytes = member.status().await.unwrap().db_bytes as usize;
+    fs::write(disk.join("gap"), vec![0; 3 << 20]).unwrap();
+    eventually("the replaced files are removed", PATIENCE, async || {
+        let space = rustix::fs::statvfs(&disk).unwrap();
+        (((space.f_blocks - space.f_bfree) * space.f_frsize) as usize <= used_bytes + (4 << 20)).then_some(())
+    })
+    .await;
+    fill_up(&disk.join("filler"));
+    fs::remove_file(disk.join("gap")).unwrap();
+
+    let revocation = tokio::spawn(async move { client.lease_revoke(lease).await });
+    wait_until_out_of_space(&member).await;
+    assert_eq!(member.local_records("k").await.len(), 6000);
+    revocation.abort();
+    kill_and_await_second_start(&mut member).await;
+    wait_until_out_of_space(&member).await;
+
+    fs::remove_file(disk.join("filler")).unwrap();
+    let client = member.client();
+    eventually("writes are taken again", PATIENCE, async || {
+        client.put("after", "1").await.ok()
+    })
+    .await;
+    assert_eq!(member.local_records("k").await.len(), 0);
+    member.kill().await;
+}
+
+async fn wait_until_out_of_space(member: &Member) {
+    eventually("the member asks for space", PATIENCE, async || {
+        let mut errors = member.status().await?.errors.into_iter();
+        errors
+            .find(|error| error.contains(" MiB must be free in ") && error.contains("the reserve is used up"))
+    })
+    .await;
 }
 
 /// What is damaged is named with its path, and what to do; nothing is changed, and put back it serves.

@@ -6,6 +6,7 @@ use std::thread::JoinHandle;
 
 use kvorum_api::replica::watching::WatchDriver;
 use kvorum_mvcc::{LsmStore, Reader};
+use kvorum_node::space::{QuotaMeter, Scale, SpaceKeeper};
 use kvorum_node::{ApplyDriver, LogDriver, LogReader, Node, Unmeasured};
 use kvorum_options::MemberOptions;
 use kvorum_options::backup::BackupOptions;
@@ -15,13 +16,12 @@ use super::{Network, Wiring};
 use crate::directory::Directory;
 use crate::directory::free::report_free_space;
 use crate::directory::log_disk::LogDisk;
-use crate::directory::quota::QuotaMeter;
-use crate::directory::reserve::ReserveKeeper;
 use crate::directory::space::SpaceWatch;
 use crate::ending::{End, StartError};
 use crate::member::shutdown::{task, thread};
 use crate::member::withdrawal::Withdrawal;
 use crate::threads::apply::{Applier, ApplyWork};
+use crate::threads::apply_space::ApplierSpace;
 use crate::threads::full_peers;
 use crate::threads::inbox::Notice;
 use crate::threads::log::{FetchWork, LogWork, run_reader, run_writer};
@@ -110,12 +110,14 @@ pub(super) fn applier(
         wanted: Vec::new(),
         metrics_at: 0,
         flushed_told: 0,
-        full: false,
-        since_full: 0,
         piece_bytes,
-        reserve: ReserveKeeper::new(space.clone(), quota_bytes, wiring.notices.clone()),
-        quota: QuotaMeter::new(quota_bytes),
-        space,
+        quota: QuotaMeter::new(quota_bytes, Scale::REAL),
+        space: ApplierSpace {
+            keeper: SpaceKeeper::new(quota_bytes, Scale::REAL),
+            disks: space,
+            notices: wiring.notices.clone(),
+            ended: wiring.ended.clone(),
+        },
         defragmenting: Vec::new(),
         rebuilder: network.rebuilder.clone(),
     };

@@ -4,15 +4,19 @@
 //! garbage, the charge does not grow. Near the quota the store is asked to look at once, and its result is charged.
 
 use kvorum_model::Revision;
+use kvorum_mvcc::StateMachine;
 use kvorum_mvcc::lsm::Upkeep;
 
+use super::{Scale, StoreSpace};
+
 /// The store is near its quota if a request of this size would be refused.
-const NEAR_BYTES: u64 = 4 << 20;
+const NEAR_MIB: u64 = 4;
 /// However slowly garbage is found, this part of the size in use is charged: one in so many bytes.
 const CHARGED_PART: u64 = 2;
 
-pub(crate) struct QuotaMeter {
-    /// 0 is no limit.
+/// Measures one member's store.
+pub struct QuotaMeter {
+    scale: Scale,
     quota_bytes: u64,
     charged_bytes: u64,
     surveyed_compaction: Revision,
@@ -36,15 +40,17 @@ enum Wait {
 
 /// The last compaction.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Compaction {
-    pub(crate) revision: Revision,
+struct Compaction {
+    revision: Revision,
     /// This is lower while the applier still deletes the history record by record.
-    pub(crate) removed: Revision,
+    removed: Revision,
 }
 
 impl QuotaMeter {
-    pub(crate) fn new(quota_bytes: u64) -> QuotaMeter {
+    /// A `quota_bytes` of 0 is no limit.
+    pub fn new(quota_bytes: u64, scale: Scale) -> QuotaMeter {
         QuotaMeter {
+            scale,
             quota_bytes,
             charged_bytes: 0,
             surveyed_compaction: 0,
@@ -53,21 +59,29 @@ impl QuotaMeter {
     }
 
     /// The last compaction of which the charge includes no garbage that matters for the quota.
-    pub(crate) fn surveyed_compaction(&self) -> Revision {
+    pub fn surveyed_compaction(&self) -> Revision {
         self.surveyed_compaction
     }
 
-    /// Returns the bytes that count against the quota. `request_survey` returns the number that [`Upkeep::surveyed`] will reach.
-    pub(crate) fn charge(
-        &mut self,
-        store: Upkeep,
-        compaction: Compaction,
-        request_survey: impl FnOnce() -> u64,
-    ) -> u64 {
+    /// Returns the bytes that count against the quota. `store` is the present [`StoreSpace::upkeep`] of the machine's store.
+    pub fn measure<S: StoreSpace>(&mut self, machine: &StateMachine<S>, store: Upkeep) -> u64 {
+        let revision = machine.compacted();
+        let removed = if machine.is_removing() {
+            machine.reader().view().removed()
+        } else {
+            revision
+        };
+        self.charge(store, Compaction { revision, removed }, || {
+            machine.store().request_survey()
+        })
+    }
+
+    /// `request_survey` returns the number that [`Upkeep::surveyed`] will reach.
+    fn charge(&mut self, store: Upkeep, compaction: Compaction, request_survey: impl FnOnce() -> u64) -> u64 {
         // Near the quota, the store soon sweeps the tables that leave much doubt.
         let least = store.bytes_in_use / CHARGED_PART;
         let retained = least.max(store.bytes_in_use - store.doubtful_bytes);
-        let is_near = self.quota_bytes > 0 && retained + NEAR_BYTES >= self.quota_bytes;
+        let is_near = self.quota_bytes > 0 && retained + self.scale.mib(NEAR_MIB) >= self.quota_bytes;
         let is_removing = compaction.removed < compaction.revision;
 
         let surveyed = match self.wait {
@@ -114,7 +128,7 @@ mod tests {
     #[test]
     fn the_quota_is_reached_only_after_a_survey_has_confirmed_it() {
         for after_survey in [40, 110] {
-            let meter = &mut QuotaMeter::new(100 * MIB);
+            let meter = &mut QuotaMeter::new(100 * MIB, Scale::REAL);
             assert_eq!(charge(meter, 90, 0, None), 90);
             assert_eq!(charge(meter, 105, 0, None), 90);
             assert_eq!(charge(meter, 110, REQUEST - 1, None), 90);
@@ -126,7 +140,7 @@ mod tests {
 
     #[test]
     fn a_start_with_much_garbage_confirms_no_charge_before_its_survey() {
-        let meter = &mut QuotaMeter::new(100 * MIB);
+        let meter = &mut QuotaMeter::new(100 * MIB, Scale::REAL);
         let compaction = Some(Compaction {
             revision: 9,
             removed: 9,
@@ -139,7 +153,7 @@ mod tests {
 
     #[test]
     fn a_removal_that_never_ends_does_not_lift_the_quota() {
-        let meter = &mut QuotaMeter::new(100 * MIB);
+        let meter = &mut QuotaMeter::new(100 * MIB, Scale::REAL);
         let removing = Some(Compaction {
             revision: 9,
             removed: 1,

@@ -1,0 +1,51 @@
+//! Runs the applier's [rules for disk space](kvorum_node::space) with the real disks and the real clock.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use kvorum_mvcc::{LsmStore, StateMachine, StoreError};
+use kvorum_node::space::SpaceKeeper;
+use tokio::sync::watch;
+
+use crate::directory::space::SpaceWatch;
+use crate::ending::End;
+use crate::threads::clock;
+use crate::threads::inbox::{Notice, NoticeSender};
+
+/// Interval between checks whether a full disk has space again.
+const SPACE_RETRY: Duration = Duration::from_millis(250);
+
+pub(crate) struct ApplierSpace {
+    pub(crate) keeper: SpaceKeeper,
+    pub(crate) disks: Arc<SpaceWatch>,
+    pub(crate) notices: NoticeSender,
+    pub(crate) ended: watch::Receiver<Option<End>>,
+}
+
+impl ApplierSpace {
+    /// See [`SpaceKeeper::maintain`].
+    pub(crate) fn maintain(
+        &mut self,
+        machine: &mut StateMachine<LsmStore>,
+        now_ms: u64,
+    ) -> Result<(), StoreError> {
+        self.keeper.maintain(machine, &*self.disks, now_ms)?;
+        self.report_room();
+        Ok(())
+    }
+
+    /// Reports a full disk, and pauses before the next attempt. Returns false if the member stops.
+    pub(crate) fn wait(&mut self, store: &LsmStore, needed_bytes: u64) -> bool {
+        self.keeper
+            .note_waiting(store, needed_bytes, &*self.disks, clock::now() / 1000);
+        self.report_room();
+        std::thread::park_timeout(SPACE_RETRY);
+        self.ended.borrow().is_none()
+    }
+
+    fn report_room(&mut self) {
+        if let Some(room) = self.keeper.take_room() {
+            (self.notices)(Notice::Room(room));
+        }
+    }
+}
