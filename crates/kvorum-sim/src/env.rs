@@ -20,6 +20,7 @@ use crate::lessees::LeaseTruth;
 use crate::marks::{Mark, Marks};
 use crate::network::{Frame, HostId, Network};
 use crate::profile::Profile;
+use crate::space::DiskPlan;
 use crate::trace::Trace;
 use crate::trials;
 use crate::truth::Truth;
@@ -167,6 +168,8 @@ pub(crate) enum ProcessEvent {
     LogRetry,
     /// The applier has done what it took.
     ApplyDone,
+    /// A store with files is maintained.
+    Upkeep,
     /// The log's reader has read.
     FetchDone {
         id: u64,
@@ -263,6 +266,8 @@ pub(crate) struct Env {
     pub committed_before: BTreeMap<MemberId, LogId>,
     pub trial: Option<trials::Running>,
     pub incident: Option<incidents::Course>,
+    /// Set if the stores have files.
+    pub disks: Option<DiskPlan>,
     /// Faults are over.
     pub calm: bool,
     /// The first thing that went wrong by itself.
@@ -290,6 +295,7 @@ impl Env {
             committed_before: BTreeMap::new(),
             trial: None,
             incident: None,
+            disks: None,
             calm: false,
             failure: None,
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use kvorum_model::{MemberRecord, Revision};
-use kvorum_mvcc::{FEATURE_LEVEL, SimStore, StateMachine};
+use kvorum_mvcc::{FEATURE_LEVEL, StateMachine};
 use kvorum_node::Readiness;
 use kvorum_node::peers::{Hello, Links, PROTOCOL};
 use kvorum_node::recovery::{RecoveryError, assemble, assemble_damaged, founding_write};
@@ -15,10 +15,14 @@ use crate::bugs::Bug;
 use crate::connections::{Call, Response};
 use crate::damage::Rot;
 use crate::env::{Env, Event, ProcessEvent};
+use crate::filling::SpaceBug;
 use crate::marks::Mark;
 use crate::network::{Frame, HOSTS_APART, HostId};
 use crate::process::{End, LocalClock, OnDisk, Process};
+use crate::space::ProcessSpace;
 use crate::storage::machine_options;
+use crate::store::SimStore;
+use crate::volume::Volume;
 
 const LOG_DIR: &str = "/member/log";
 /// How long all members run a new version before the feature level rises.
@@ -76,6 +80,8 @@ pub(crate) struct Host {
     /// What the disk adds to each write, now and after a restart.
     pub disk_delay: Micros,
     pub disk_capacity: Option<u64>,
+    /// The file system of log and store, if the store has files.
+    pub volume: Option<Volume>,
     /// A copy of its directory, made some time ago.
     backup: Option<Box<Remains>>,
     /// It once acknowledged so much, and came back from a backup since.
@@ -163,6 +169,7 @@ impl Host {
             waiting: Vec::new(),
             disk_delay: 0,
             disk_capacity: None,
+            volume: None,
             backup: None,
             owed: 0,
         }
@@ -187,9 +194,15 @@ impl Host {
             made.map(drop)
                 .map_err(|error| format!("member {}: no log could be made: {error}", self.id)),
         );
+        self.volume = env.disks.map(|plan| {
+            Volume::new(
+                env.random.between(plan.capacity_min, plan.capacity_max),
+                disk.clone(),
+            )
+        });
         self.state = State::Down(Box::new(Remains {
             disk,
-            store: SimStore::new(),
+            store: SimStore::new(self.volume.clone()),
             install: None,
             rot: Rot::Sound,
         }));
@@ -244,7 +257,7 @@ impl Host {
         let State::Running(process) = &self.state else {
             return;
         };
-        let revision = process.machine().revision();
+        let revision = process.machine().reader().view().revision();
         let is_behind = revision < self.shown;
         if process.node().readiness() == Readiness::CatchingUp && !env.has_bug(Bug::AnswersWhileCatchingUp) {
             if is_behind {
@@ -267,6 +280,10 @@ impl Host {
             return;
         }
         let State::Down(remains) = &self.state else { return };
+        if let Some(volume) = &self.volume {
+            volume.usage().log = remains.disk.clone();
+            volume.limit_log(0);
+        }
         let (disk, store, install) = (remains.disk.clone(), remains.store.crash(), remains.install);
         let rot = match remains.rot {
             Rot::Hidden | Rot::Found if env.random.one_in(2) => Rot::Hidden,
@@ -274,7 +291,7 @@ impl Host {
             _ => Rot::Unreadable,
         };
         let store = if rot == Rot::Unreadable {
-            SimStore::new()
+            SimStore::new(self.volume.clone())
         } else {
             store
         };
@@ -289,10 +306,14 @@ impl Host {
                 process.begin_connections(env);
                 process.request_rebuild(env);
                 process.wake(env);
+                if let Some((volume, plan)) = process.machine().store().volume().zip(env.disks) {
+                    process.space = Some(ProcessSpace::new(volume, plan));
+                    process.after(env, 0, ProcessEvent::Upkeep);
+                }
                 self.state = State::Running(Box::new(process));
                 self.apply_disk_weather();
             }
-            Err(RecoveryError::Log(WalError::NoSpace { .. })) => {
+            Err(RecoveryError::Log(WalError::NoSpace { .. })) if self.volume.is_none() => {
                 env.note(format_args!("{} finds no space to start", self.id));
                 env.schedule(500_000, Event::Boot { host: self.id });
             }
@@ -319,7 +340,11 @@ impl Host {
         } else {
             FEATURE_LEVEL
         };
-        let opened = StateMachine::open(store, machine_options(feature_level));
+        let opened = if env.has_space_bug(SpaceBug::StartRollsBack) {
+            StateMachine::open(store, machine_options(feature_level))
+        } else {
+            StateMachine::resume(store, machine_options(feature_level))
+        };
         let machine = opened.map_err(|error| RecoveryError::Start(error.to_string()))?;
         let (applied, report) = (machine.applied(), &recovered.report);
         env.note(format_args!(
@@ -629,6 +654,10 @@ impl Host {
             }
             ProcessEvent::LogRetry => {
                 process.log_retry(env);
+                None
+            }
+            ProcessEvent::Upkeep => {
+                process.upkeep(env);
                 None
             }
             ProcessEvent::ApplyDone => {

@@ -16,7 +16,8 @@
 //! (leases), `watchers`, `nemesis` (faults, administration), `profile`
 //! (what a seed draws), `truth` (what must hold between members at all times), `service` (that the cluster serves when it
 //! can), `trials` (that one sick member does not slow it), `incidents` (that clients hardly notice a failure),
-//! `callers` (that abandoned writes are not proposed), `marks`, `bugs`, `trace`.
+//! `callers` (that abandoned writes are not proposed), `filling` (that full disks recover) with `space`, `store` and `volume`,
+//! `marks`, `bugs`, `trace`.
 
 mod bugs;
 mod callers;
@@ -26,6 +27,7 @@ mod damage;
 mod describe;
 mod disaster;
 mod env;
+mod filling;
 mod host;
 mod incidents;
 mod lessees;
@@ -36,17 +38,21 @@ mod network;
 mod process;
 mod profile;
 mod service;
+mod space;
 mod storage;
+mod store;
 mod strangers;
 mod trace;
 mod transfer;
 mod trials;
 mod truth;
+mod volume;
 mod watchers;
 mod world;
 
 pub use bugs::Bug;
+pub use filling::{SpaceBug, run_filling};
 pub use incidents::Incident;
 pub use marks::{Mark, Marks};
 pub use trials::Trial;
-pub use world::{CONVERGENCE_MAX, Plan, Report, run, run_all};
+pub use world::{CONVERGENCE_MAX, Plan, Report, run, run_all, run_with_expiry};

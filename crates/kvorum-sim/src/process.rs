@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use kvorum_model::{LogEntry, Origin, RangeRequest, SessionRef};
-use kvorum_mvcc::{FEATURE_LEVEL, MemView, ReadView, SimStore, SnapshotReader, StateMachine};
+use kvorum_mvcc::{FEATURE_LEVEL, MemView, ReadView, SnapshotReader, StateMachine};
 use kvorum_node::peers::Links;
 use kvorum_node::recovery::Replica;
 use kvorum_node::{
@@ -27,7 +27,9 @@ use crate::env::{Env, Event, ProcessEvent};
 use crate::incidents::Incident;
 use crate::marks::Mark;
 use crate::network::{Frame, HostId};
+use crate::space::ProcessSpace;
 use crate::storage::{ApplyWork, LogWork};
+use crate::store::SimStore;
 use crate::transfer::{Incoming, Outgoing};
 use crate::trials::Trial;
 use crate::watchers::Watching;
@@ -148,6 +150,8 @@ pub(crate) struct Process {
 
     pub apply: VecDeque<ApplyWork>,
     pub apply_busy: bool,
+    /// Set if the store has files.
+    pub space: Option<ProcessSpace>,
 
     /// Snapshots asked for at an index that is not applied yet, by peer.
     pub wanted: Vec<(MemberId, Index)>,
@@ -211,6 +215,7 @@ impl Process {
             excused: false,
             apply: VecDeque::new(),
             apply_busy: false,
+            space: None,
             wanted: Vec::new(),
             views: BTreeMap::new(),
             outgoing: Vec::new(),
@@ -281,6 +286,11 @@ impl Process {
         self.next_request += 1;
         let now = self.clock.local(env.now);
         match request {
+            Request::Write { command, .. }
+                if self.space.as_ref().is_some_and(|space| space.refuses(&command)) =>
+            {
+                return env.answer(client, attempt, Answer::NotApplied);
+            }
             Request::Write {
                 command,
                 session,
@@ -382,6 +392,10 @@ impl Process {
         }
         if self.clock.local(env.now) >= self.node().next_deadline() {
             self.step(env, Input::Tick);
+        }
+        if let Some(deletions) = self.replica.node.take_unmeasured() {
+            let measured = deletions.measure(&self.machine().reader().view());
+            self.replica.node.measured(now, measured, &mut self.effects);
         }
         for effect in std::mem::take(&mut self.effects) {
             env.note(format_args!("{} » {}", self.id, Brief(&effect)));

@@ -77,6 +77,7 @@ impl Process {
 
     /// What the writer took is written now.
     pub(crate) fn log_done(&mut self, env: &mut Env) {
+        self.limit_log();
         let mut persists = VecDeque::new();
         let mut result = Ok(());
         while let Some(work) = self.log_taken.pop_front() {
@@ -161,7 +162,7 @@ impl Process {
     }
 
     /// Tells the replica when claiming space ahead begins to fail, and when it works again.
-    fn follow_space(&mut self, env: &mut Env) {
+    pub(crate) fn follow_space(&mut self, env: &mut Env) {
         let exhausted = self.replica.log.wal().space() == Space::Exhausted;
         if exhausted != self.log_exhausted {
             self.log_exhausted = exhausted;
@@ -175,7 +176,9 @@ impl Process {
 
     fn tell_space(&mut self, env: &mut Env) {
         let exhausted = self.log_exhausted;
-        if !env.has_bug(Bug::FullDiskNotTold) {
+        if self.space.is_some() {
+            self.report_full_parts(env);
+        } else if !env.has_bug(Bug::FullDiskNotTold) {
             self.push(env, Input::Space { exhausted });
         }
     }
@@ -186,6 +189,7 @@ impl Process {
             return self.log_done(env);
         }
         if !self.log_busy && self.log_exhausted {
+            self.limit_log();
             match self.replica.log.wal().retry_claim() {
                 Ok(_) => self.follow_space(env),
                 Err(error) if self.excused => {
@@ -355,14 +359,33 @@ impl Process {
             self.replica.apply.machine_mut().limit_memory(limit);
         }
         let entry_bytes = entries.iter().map(|entry| entry.data.len()).sum();
+        let now_ms = self.clock.local(env.now) / 1000;
+        let applied = self
+            .replica
+            .apply
+            .apply_waiting(entries, &mut |store, needed_bytes| {
+                self.space
+                    .as_mut()
+                    .is_some_and(|space| space.wait(env, store, needed_bytes, now_ms))
+            });
         let Applications {
             mut replies,
             events,
             mut report,
             // Simulated clients do not log in.
             auth: _,
-        } = match self.replica.apply.apply(entries) {
+        } = match applied {
             Ok(done) => done,
+            Err(_)
+                if self
+                    .space
+                    .as_ref()
+                    .is_some_and(|space| space.stuck_since.is_some()) =>
+            {
+                self.apply_busy = true;
+                self.wanted.clear();
+                return self.keep_space(env, 0);
+            }
             Err(error) => return env.fail(format!("member {} cannot apply: {error}", self.id)),
         };
         let check = env
@@ -387,7 +410,7 @@ impl Process {
             self.answer_write(env, applied.origin, answer);
         }
         self.feed_watchers(env, events);
-        self.maintain(env);
+        self.maintain(env, entry_bytes);
         report.flushed = self.flushed(env);
         self.note_state(env);
         if env.has_bug(Bug::MembersNotTold) {
@@ -411,17 +434,19 @@ impl Process {
     }
 
     /// Removes compacted history, and flushes some of the batches that wait.
-    fn maintain(&mut self, env: &mut Env) {
-        let now_ms = self.clock.local(env.now) / 1000;
-        match self.replica.apply.machine_mut().maintenance(now_ms) {
-            Ok(done) if done.removed > 0 => env.reach(Mark::HistoryRemoved),
-            Ok(_) => {}
-            Err(error) => env.fail(format!("member {}: maintenance fails: {error}", self.id)),
+    fn maintain(&mut self, env: &mut Env, entry_bytes: usize) {
+        if self.space.is_some() {
+            self.keep_space(env, entry_bytes);
+        } else {
+            let now_ms = self.clock.local(env.now) / 1000;
+            match self.replica.apply.machine_mut().maintenance(now_ms) {
+                Ok(done) if done.removed > 0 => env.reach(Mark::HistoryRemoved),
+                Ok(_) => {}
+                Err(error) => env.fail(format!("member {}: maintenance fails: {error}", self.id)),
+            }
         }
         if env.random.one_in(env.profile.flush_one_in) {
-            let store = self.machine().store();
-            let waiting = store.unflushed_batches() as u64;
-            store.flush_batches(env.random.between(0, waiting) as usize);
+            self.machine().store().work(&mut env.random);
         }
     }
 

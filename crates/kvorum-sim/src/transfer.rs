@@ -3,7 +3,7 @@
 //! core begins another.
 
 use bytes::{Bytes, BytesMut};
-use kvorum_mvcc::{MemView, SimStore, SnapshotReader, SnapshotSink, Store, Terms};
+use kvorum_mvcc::{MemView, SnapshotError, SnapshotReader, SnapshotSink, Store, StoreError, Terms};
 use kvorum_node::peers::Tries;
 use kvorum_node::{Input, PeerBody, PeerMessage};
 use kvorum_raft::{LogId, MemberId, Message, MessageBody};
@@ -14,6 +14,7 @@ use crate::env::{Env, Event, ProcessEvent};
 use crate::marks::Mark;
 use crate::network::{Frame, HostId, SnapshotName};
 use crate::process::{Notice, Process};
+use crate::store::SimStore;
 use crate::trials::Trial;
 
 /// Largest piece: small, so that even small states take several.
@@ -110,7 +111,7 @@ impl Process {
 
     /// Tells the replica how much log it may keep for transfers.
     fn note_space(&mut self, env: &Env) {
-        if !env.has_bug_of(Trial::SlowTransfer) {
+        if self.space.is_none() && !env.has_bug_of(Trial::SlowTransfer) {
             let free_bytes = if self.log_exhausted { 0 } else { 1 << 30 };
             // These stores are so small that their size says little about the time of a transfer.
             let store_bytes = self.machine().store().disk_bytes().max(64 << 10);
@@ -267,7 +268,10 @@ impl Process {
             env.reach(Mark::SnapshotResumed);
         }
         let sink = kept.map_or_else(
-            || SnapshotSink::new(SimStore::new()).expect("a new store is empty"),
+            || {
+                SnapshotSink::new(SimStore::new(self.machine().store().volume()))
+                    .expect("a new store is empty")
+            },
             |kept| kept.sink,
         );
         let chunk = sink.next_chunk();
@@ -305,8 +309,10 @@ impl Process {
         if last {
             let frame = incoming.frame.split().freeze();
             let taken = incoming.sink.push(frame);
-            if taken.is_err() && incoming.is_resumed {
-                // The sender removed history meanwhile: it is another snapshot, and comes anew.
+            if taken == Err(SnapshotError::Store(StoreError::NoSpace))
+                || taken.is_err() && incoming.is_resumed
+            {
+                // The disk is full, or the sender has removed history meanwhile. The snapshot comes anew.
                 self.incoming = None;
                 return env.transmit(self.host, from, Frame::Declined { stream });
             }
@@ -372,6 +378,9 @@ impl Process {
                         next: number + 1,
                     },
                 );
+            }
+            Err(SnapshotError::Store(StoreError::NoSpace)) => {
+                env.transmit(self.host, from, Frame::Declined { stream })
             }
             Err(error) => env.fail(format!(
                 "member {}: a whole snapshot is refused: {error}",

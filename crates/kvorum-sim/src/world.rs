@@ -19,6 +19,7 @@ use crate::connections::Response;
 use crate::damage::Rot;
 use crate::disaster::{self, Step};
 use crate::env::{Env, Event, ProcessEvent};
+use crate::filling::{Operator, SpaceBug};
 use crate::host::Host;
 use crate::incidents::{self, Course};
 use crate::lessees::{FIRST as FIRST_LESSEE, Lessee};
@@ -27,6 +28,7 @@ use crate::nemesis::{self, Nemesis};
 use crate::process::Process;
 use crate::profile::{Fault, Profile};
 use crate::service::{self, Service};
+use crate::space::DiskPlan;
 use crate::trace::Trace;
 use crate::trials::{self, Running};
 use crate::watchers::Watcher;
@@ -134,6 +136,8 @@ struct World {
     clients: Vec<Client>,
     lessees: Vec<Lessee>,
     watchers: Vec<Watcher>,
+    /// It takes the place of all clients and faults in a world whose disks fill up.
+    operator: Option<Operator>,
     nemesis: Nemesis,
     service: Service,
     history: History,
@@ -148,10 +152,17 @@ pub fn run(plan: &Plan) -> Report {
     run_with(plan, None)
 }
 
-/// What happens in a world in place of random faults.
+/// Like [`run`], with stores that drop compacted history by themselves, late and in any order. Their disks never fill up.
+pub fn run_with_expiry(plan: &Plan) -> Report {
+    run_with(plan, Some(Script::Expiry))
+}
+
+/// How a world differs from an ordinary one.
 pub(crate) enum Script {
     Trial(Running),
     Incident(Course),
+    Filling(Option<SpaceBug>),
+    Expiry,
 }
 
 pub(crate) fn run_with(plan: &Plan, script: Option<Script>) -> Report {
@@ -217,11 +228,14 @@ impl World {
         if plan.disaster {
             profile.faults.clear();
         }
-        if script.is_some() {
+        if !matches!(script, None | Some(Script::Expiry)) {
             Running::shape(&mut profile);
         }
         let mut env = Env::new(random, profile, Trace::new(plan.trace), plan.bug);
+        let mut operator = None;
         match script {
+            Some(Script::Filling(bug)) => operator = Some(Operator::begin(&mut env, bug)),
+            Some(Script::Expiry) => env.disks = Some(DiskPlan::AMPLE),
             Some(Script::Trial(trial)) => trial.begin(&mut env),
             Some(Script::Incident(course)) => course.begin(&mut env),
             None => {}
@@ -247,6 +261,29 @@ impl World {
                 env.schedule(at, Event::Crash { host, power });
             }
         }
+        let mut world = World {
+            env,
+            hosts,
+            clients: Vec::new(),
+            lessees: Vec::new(),
+            watchers: Vec::new(),
+            operator,
+            nemesis: Nemesis::default(),
+            service: Service::default(),
+            history: History::new(),
+            phase: Phase::Faults,
+            healed_at: 0,
+            convergence: None,
+            finals: Vec::new(),
+        };
+        if world.operator.is_none() {
+            world.begin_clients_and_faults(plan);
+        }
+        world
+    }
+
+    fn begin_clients_and_faults(&mut self, plan: &Plan) {
+        let env = &mut self.env;
         let clients: Vec<Client> = (0..env.profile.clients as usize).map(Client::new).collect();
         for client in 0..clients.len() {
             let delay = env.random.below(1_000_000);
@@ -259,9 +296,9 @@ impl World {
             let (delay, client) = (env.random.below(3_000_000), FIRST_LESSEE + lessee);
             env.schedule(delay, Event::Turn { client });
         }
-        let mut watchers: Vec<Watcher> = (0..WATCHERS).map(|id| Watcher::new(&mut env, id)).collect();
+        let mut watchers: Vec<Watcher> = (0..WATCHERS).map(|id| Watcher::new(env, id)).collect();
         for watcher in &mut watchers {
-            watcher.begin(&mut env);
+            watcher.begin(env);
             let (delay, watcher) = (env.random.below(3_000_000), watcher.id());
             env.schedule(delay, Event::WatcherTurn { watcher });
         }
@@ -269,20 +306,9 @@ impl World {
         env.schedule(1_000_000, Event::Administer);
         env.schedule(service::LOOK_INTERVAL, Event::CheckService);
         env.schedule(plan.duration, Event::Heal);
-        World {
-            env,
-            hosts,
-            clients,
-            lessees,
-            watchers,
-            nemesis: Nemesis::default(),
-            service: Service::default(),
-            history: History::new(),
-            phase: Phase::Faults,
-            healed_at: 0,
-            convergence: None,
-            finals: Vec::new(),
-        }
+        self.clients = clients;
+        self.lessees = lessees;
+        self.watchers = watchers;
     }
 
     fn play(&mut self) {
@@ -311,7 +337,15 @@ impl World {
             .collect()
     }
 
-    fn happen(&mut self, event: Event) {
+    fn happen(&mut self, mut event: Event) {
+        if let Some(operator) = &mut self.operator {
+            let other = operator.handle(&mut self.env, &mut self.hosts, event);
+            if operator.is_done() {
+                self.phase = Phase::Done;
+            }
+            let Some(other) = other else { return };
+            event = other;
+        }
         let World {
             env, hosts, nemesis, ..
         } = self;

@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod forks;
+mod full_disks;
 
 use std::sync::OnceLock;
 

@@ -1,0 +1,61 @@
+//! Worlds whose stores have files, and whose disks fill up.
+
+use std::ops::RangeInclusive;
+
+use kvorum_sim::{Plan, SpaceBug, run_filling, run_with_expiry};
+use kvorum_testkit::{count_from, scaled};
+
+fn recover(seeds: RangeInclusive<u64>) {
+    let failed = seeds
+        .map(|seed| run_filling(seed, None))
+        .filter(|report| report.failure.is_some());
+    let failures: Vec<String> = failed.map(|report| report.summary()).collect();
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+#[test]
+fn full_clusters_accept_writes_again_after_deletions_in_portions() {
+    recover(1..=12);
+}
+
+#[test]
+#[ignore = "a long round: .ci/run long"]
+fn more_full_clusters_recover() {
+    recover(13..=count_from("KVORUM_SIM_FULL_DISKS", 100));
+}
+
+#[test]
+fn a_seed_fills_the_disks_in_the_same_way_each_time() {
+    assert_eq!(run_filling(1, None).trace, run_filling(1, None).trace);
+}
+
+#[test]
+fn planted_bugs_of_full_disks_are_found() {
+    for (bug, symptom) in [
+        (SpaceBug::FullStoreIsFatal, "cannot apply: store: no space"),
+        (SpaceBug::StartRollsBack, "does not start: store: no space"),
+        (SpaceBug::DeletionsUnchecked, "does not recover"),
+        (SpaceBug::NoRoomForLeases, "does not recover"),
+    ] {
+        // These seeds have one member, which makes them cheap.
+        let shows_it = |seed: &u64| {
+            run_filling(*seed, Some(bug))
+                .failure
+                .is_some_and(|why| why.contains(symptom))
+        };
+        let seed = (3..=900)
+            .step_by(3)
+            .find(shows_it)
+            .unwrap_or_else(|| panic!("{bug:?} was not found"));
+        println!("{bug:?}: found by world {seed}");
+        recover(seed..=seed);
+    }
+}
+
+#[test]
+#[ignore = "a long round: .ci/run long"]
+fn no_client_notices_when_stores_drop_compacted_history() {
+    for seed in 1..=scaled(3) {
+        assert_eq!(run_with_expiry(&Plan::new(seed)).failure, None, "seed {seed}");
+    }
+}
