@@ -3,6 +3,9 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+/// What [`WalError::Io`] was doing if the content of an open segment cannot be read.
+pub(crate) const READING_SEGMENT: &str = "reading from";
+
 /// An error of the log. One line each, with what to do about it.
 ///
 /// Only [`WalError::Io`] latches: every later call of the [`Wal`](crate::Wal) that returned it returns it again.
@@ -29,8 +32,9 @@ pub enum WalError {
         /// How many bytes could not be claimed: one more segment, or all that a new log needs.
         bytes: u64,
     },
-    /// The log lost or changed data that was durable. Nothing was cut: replace this member from its peers.
-    #[error("the log is corrupt: {file} at offset {offset}: {why}; do not delete anything, replace this member", file = .file.display())]
+    /// The log lost or changed data that was durable. Nothing was cut. The remedy depends on the store and the cluster;
+    /// see [`salvage`](crate::salvage()).
+    #[error("the log is corrupt: {file} at offset {offset}: {why}", file = .file.display())]
     Corrupt {
         /// The segment's number; 0 if it is not about one.
         segment: u64,
@@ -95,6 +99,18 @@ pub enum WalError {
 }
 
 impl WalError {
+    /// Whether a part of the log is corrupt, or the disk cannot read it.
+    pub fn is_damage(&self) -> bool {
+        matches!(
+            self,
+            WalError::Corrupt { .. }
+                | WalError::Io {
+                    doing: READING_SEGMENT,
+                    ..
+                }
+        )
+    }
+
     pub(crate) fn io(doing: &'static str, path: &Path, error: &io::Error) -> WalError {
         WalError::Io {
             doing,

@@ -168,6 +168,21 @@ impl SegmentHeader {
         page
     }
 
+    /// The header of the segment `number`, without its identity, if `frame` is a valid frame header of that segment.
+    pub fn of_first_frame(
+        frame: &[u8; FRAME_HEADER_BYTES],
+        number: u64,
+        bytes: u64,
+    ) -> Option<SegmentHeader> {
+        let header = SegmentHeader {
+            number,
+            generation: u64_at(frame, 8),
+            bytes,
+            identity: Vec::new(),
+        };
+        FrameHeader::decode(frame, &header).map(|_| header)
+    }
+
     pub fn decode(bytes: &[u8]) -> Result<SegmentHeader, Defect> {
         let sheet = open_sheet(bytes, &SEGMENT_MAGIC)?;
         Ok(SegmentHeader {

@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use crate::WalError;
 use crate::disk::{DiskFile, read_full_at};
+use crate::error::READING_SEGMENT;
 use crate::format::{FRAME_HEADER_BYTES, FrameHeader, Head, PAGE_BYTES, Record, decode_record};
 use crate::segments::SegmentFile;
 
@@ -86,7 +87,7 @@ impl<'a, F: DiskFile> FrameReader<'a, F> {
             let size = (length.max(CHUNK_BYTES) as u64).min(self.limit - offset) as usize;
             let mut chunk = vec![0; size];
             let read = read_full_at(&self.segment.file, &mut chunk, offset)
-                .map_err(|e| WalError::io("reading", &self.segment.path, &e))?;
+                .map_err(|e| WalError::io(READING_SEGMENT, &self.segment.path, &e))?;
             chunk.truncate(read);
             self.chunk = chunk.into();
             self.chunk_at = offset;

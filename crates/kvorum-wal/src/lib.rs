@@ -11,6 +11,7 @@
 //! - batch N+1 is written only after the sync of batch N returned, so a frame proves all frames before it;
 //!   on this recovery tells a torn tail, which is cut, from corruption, which never is (`recovery`);
 //! - nothing is trusted because it can be read: the unproved tail is written anew before use (`recovery`);
+//! - damage is dropped only with proof that it hides no vote, and no entry that the store lacks (`salvage`);
 //! - space is claimed ahead, so a full disk is met while claiming and never while appending (`segments`);
 //! - the first failed write or sync latches: nothing is acknowledged after it (`wal`);
 //! - term and vote are in the log and in a file of their own (`vote`);
@@ -29,6 +30,7 @@ mod options;
 mod reader;
 mod recovery;
 mod replay;
+mod salvage;
 mod segments;
 mod state;
 mod types;
@@ -39,6 +41,7 @@ pub use disk::{Disk, DiskFile, RealDisk, SimDisk, replace_file_durably};
 pub use error::WalError;
 pub use options::Options;
 pub use reader::WalReader;
+pub use salvage::{SalvageError, salvage};
 pub use types::{
     Appended, Base, Entry, HardState, KIND_CONFIGURATION, Recovered, RecoveryReport, Space, Stats, VoteCopy,
     Write,

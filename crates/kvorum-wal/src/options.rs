@@ -5,6 +5,9 @@ use std::path::PathBuf;
 use crate::WalError;
 use crate::format::{FRAME_HEADER_BYTES, HEAD_RECORD_BYTES, PAGE_BYTES, frame_span};
 
+/// The index keeps offsets in 32 bits.
+pub const SEGMENT_BYTES_MAX: u64 = 1 << 30;
+
 /// Settings of a log. Segment and limits may differ from one open to the next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Options {
@@ -61,7 +64,7 @@ impl Options {
 
     pub(crate) fn check(&self) -> Result<(), WalError> {
         let refuse = |why: &str| Err(WalError::Invalid(why.to_owned()));
-        if !self.segment_bytes.is_multiple_of(PAGE_BYTES) || self.segment_bytes > 1 << 30 {
+        if !self.segment_bytes.is_multiple_of(PAGE_BYTES) || self.segment_bytes > SEGMENT_BYTES_MAX {
             return refuse("segment_bytes must be a multiple of 4096, at most 1 GiB");
         }
         if !self.fill_bytes.is_multiple_of(PAGE_BYTES) {

@@ -11,6 +11,7 @@ use bytes::Bytes;
 
 use crate::WalError;
 use crate::disk::{Disk, DiskFile, read_full_at};
+use crate::error::READING_SEGMENT;
 use crate::format::{PAGE_BYTES, SegmentHeader, decode_entry};
 use crate::frames::{FrameReader, Slot};
 use crate::index::{Index, Run};
@@ -124,8 +125,8 @@ fn check_frames<F: DiskFile>(
     pace: &mut dyn FnMut(u64),
 ) -> Result<(), WalError> {
     let mut page = vec![0; PAGE_BYTES as usize];
-    let read =
-        read_full_at(&segment.file, &mut page, 0).map_err(|e| WalError::io("reading", &segment.path, &e))?;
+    let read = read_full_at(&segment.file, &mut page, 0)
+        .map_err(|e| WalError::io(READING_SEGMENT, &segment.path, &e))?;
     if SegmentHeader::decode(&page[..read]).as_ref() != Ok(&segment.header) {
         return Err(segment.corrupt(0, "its header is bad"));
     }
@@ -166,7 +167,7 @@ fn read_run<F: DiskFile>(
 ) -> Result<bool, WalError> {
     let mut buffer = vec![0; run.bytes as usize];
     let read = read_full_at(&segment.file, &mut buffer, run.offset.into())
-        .map_err(|e| WalError::io("reading", &segment.path, &e))?;
+        .map_err(|e| WalError::io(READING_SEGMENT, &segment.path, &e))?;
     buffer.truncate(read);
     let buffer = Bytes::from(buffer);
     let corrupt = |at: usize, why: &str| segment.corrupt(u64::from(run.offset) + at as u64, why);

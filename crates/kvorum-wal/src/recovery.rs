@@ -20,6 +20,7 @@ use std::sync::Arc;
 
 use crate::WalError;
 use crate::disk::{Disk, DiskFile, ListedFile, read_full_at};
+use crate::error::READING_SEGMENT;
 use crate::format::{Defect, FORMAT_VERSION, FrameHeader, Head, PAGE_BYTES, Record, SegmentHeader};
 use crate::frames::{Frame, FrameReader, Slot, head_of};
 use crate::replay::{Collected, Replay};
@@ -52,15 +53,15 @@ pub struct Found<F> {
 }
 
 /// A segment file with a valid header.
-struct Candidate<F> {
-    segment: Arc<SegmentFile<F>>,
+pub struct Candidate<F> {
+    pub segment: Arc<SegmentFile<F>>,
     /// How long the file is.
-    size: u64,
-    first: First,
+    pub size: u64,
+    pub first: First,
 }
 
 /// What the place of a segment's first frame holds.
-enum First {
+pub enum First {
     Valid(FrameHeader, Head),
     Torn(FrameHeader),
     Nothing,
@@ -157,7 +158,7 @@ fn no_log<F>(dir: &Path, candidates: &BTreeMap<u64, Candidate<F>>) -> WalError {
 }
 
 /// Reads a segment's header and first frame.
-fn examine<D: Disk>(
+pub fn examine<D: Disk>(
     disk: &D,
     path: &Path,
     number: u64,
@@ -167,7 +168,7 @@ fn examine<D: Disk>(
     let file = disk.open(path).map_err(error)?;
     let size = file.size().map_err(error)?;
     let mut page = vec![0; PAGE_BYTES as usize];
-    let read = read_full_at(&file, &mut page, 0).map_err(error)?;
+    let read = read_full_at(&file, &mut page, 0).map_err(|e| WalError::io(READING_SEGMENT, path, &e))?;
     let corrupt = |why: &str| WalError::Corrupt {
         segment: number,
         file: path.to_owned(),
@@ -190,28 +191,35 @@ fn examine<D: Disk>(
     if header.number != number {
         return Err(corrupt("it has another segment's number"));
     }
-    let segment = SegmentFile::new(header, path.to_owned(), file);
-    let mut candidate = Candidate {
-        segment: Arc::new(segment),
-        size,
-        first: First::Nothing,
-    };
-    let slot = FrameReader::new(&candidate.segment, size).slot(PAGE_BYTES)?;
-    candidate.first = match slot {
-        Slot::Valid(frame) => {
-            let head = head_of(&frame, candidate.segment.checksum_seed)
-                .map_err(|why| candidate.segment.corrupt(PAGE_BYTES, why))?;
-            First::Valid(frame.header, head)
-        }
-        Slot::Torn(header) => First::Torn(header),
-        Slot::Nothing => First::Nothing,
-    };
-    Ok(candidate)
+    Candidate::read(SegmentFile::new(header, path.to_owned(), file), size)
+}
+
+impl<F: DiskFile> Candidate<F> {
+    /// Reads a segment's first frame.
+    pub fn read(segment: SegmentFile<F>, size: u64) -> Result<Candidate<F>, WalError> {
+        let first = match FrameReader::new(&segment, size).slot(PAGE_BYTES)? {
+            Slot::Valid(frame) => {
+                let head =
+                    head_of(&frame, segment.checksum_seed).map_err(|why| segment.corrupt(PAGE_BYTES, why))?;
+                First::Valid(frame.header, head)
+            }
+            Slot::Torn(header) => First::Torn(header),
+            Slot::Nothing => First::Nothing,
+        };
+        Ok(Candidate {
+            segment: Arc::new(segment),
+            size,
+            first,
+        })
+    }
 }
 
 /// Checks that nothing was durable in the segments above the last one, and returns up to where their torn first
 /// frames prove the last one durable.
-fn check_unused<F: DiskFile>(candidates: &BTreeMap<u64, Candidate<F>>, last: u64) -> Result<u64, WalError> {
+pub fn check_unused<F: DiskFile>(
+    candidates: &BTreeMap<u64, Candidate<F>>,
+    last: u64,
+) -> Result<u64, WalError> {
     let mut proved_to = PAGE_BYTES;
     for candidate in candidates.range(last + 1..).map(|(_, candidate)| candidate) {
         if let First::Torn(header) = &candidate.first {

@@ -205,6 +205,21 @@ impl Spares {
         Ok(())
     }
 
+    /// Makes sure that the spare which is taken next has at least `bytes`, even if that is more than a segment.
+    pub fn provide<D: Disk>(&mut self, disk: &D, bytes: u64) -> Result<(), WalError> {
+        if bytes <= self.segment_bytes && !self.spares.is_empty() {
+            return Ok(());
+        }
+        self.claim(disk, bytes).map_err(|error| match error {
+            WalError::NoSpace { dir, .. } => WalError::NoSpace { dir, bytes },
+            error => error,
+        })?;
+        // Without recycled spares, `take` chooses the first.
+        self.assume_unwritten();
+        self.spares.rotate_right(1);
+        Ok(())
+    }
+
     /// Removes one spare. A crash may bring it back.
     pub fn release<D: Disk>(&mut self, disk: &D) -> Result<(), WalError> {
         let Some(Spare { path, .. }) = self.spares.pop() else {

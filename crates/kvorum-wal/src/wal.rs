@@ -7,7 +7,8 @@ use crate::WalError;
 use crate::batch::{Batch, Place};
 use crate::disk::{Disk, DiskFile, ListedFile, LockError, write_all_at};
 use crate::format::{
-    HEAD_RECORD_BYTES, IDENTITY_BYTES_MAX, PAGE_BYTES, Record, base_record_bytes, frame_span,
+    HEAD_RECORD_BYTES, IDENTITY_BYTES_MAX, PAGE_BYTES, Record, TRUNCATE_RECORD_BYTES, base_record_bytes,
+    frame_span,
 };
 use crate::index::Index;
 use crate::options::Options;
@@ -118,7 +119,8 @@ impl<D: Disk> Wal<D> {
     }
 
     /// Opens the log in a directory after a stop or crash. On return everything recovered is durable, whatever
-    /// the page cache held.
+    /// the page cache held. It claims no spares, so that a start that fails later has not taken the disk's last space:
+    /// call [`Wal::prepare_next`] when the start has succeeded.
     ///
     /// # Errors
     /// `Missing`, `InUse`, `WrongIdentity`, `Newer`, `Corrupt` (nothing was changed), `NoSpace` (nothing was lost:
@@ -193,11 +195,12 @@ impl<D: Disk> Wal<D> {
             tail.iter().for_each(|record| batch.record(record));
             batch.state.mark_commit(tail_commit_mark);
         })?;
+        // On a full disk, this frees the space that a repair of the vote file needs.
+        wal.clean_up(&last.0, end, &superseded)?;
         if vote_copy != VoteCopy::Agreed {
             wal.claim_vote()?;
             wal.persist_vote()?;
         }
-        wal.clean_up(&last.0, end, &superseded)?;
         let mut recovered = collected.finish(&wal.state);
         recovered.report = report;
         wal.stats = Stats::default();
@@ -342,14 +345,17 @@ impl<D: Disk> Wal<D> {
         }
     }
 
-    /// Ends a clean stop: one more, empty batch proves the last one durable, so that damage to any batch of this
-    /// log will be told from a torn tail.
+    /// Ends a clean stop: one more batch proves the last one durable, so that damage to any batch of this
+    /// log will be told from a torn tail. The batch truncates nothing, but thereby records where the log ends, which
+    /// [`salvage`](crate::salvage()) needs if the last entries are damaged.
     pub fn close(mut self) -> Result<(), WalError> {
         self.check()?;
-        if self.current.offset + frame_span(0) > self.current.segment.header.bytes {
+        if self.current.offset + frame_span(TRUNCATE_RECORD_BYTES) > self.current.segment.header.bytes {
             return Ok(());
         }
-        self.commit(0, |_| {}).map(|_| ())
+        let end = Record::Truncate(self.state.last_index + 1);
+        self.commit(TRUNCATE_RECORD_BYTES, |batch| batch.record(&end))
+            .map(|_| ())
     }
 }
 
@@ -357,7 +363,7 @@ fn has_segments(files: &[ListedFile]) -> bool {
     files.iter().any(|file| segment_number(&file.name).is_some())
 }
 
-fn check_identity(identity: &[u8]) -> Result<(), WalError> {
+pub(crate) fn check_identity(identity: &[u8]) -> Result<(), WalError> {
     if identity.len() > IDENTITY_BYTES_MAX {
         let why = format!(
             "an identity of {} bytes, at most {IDENTITY_BYTES_MAX}",
@@ -368,7 +374,7 @@ fn check_identity(identity: &[u8]) -> Result<(), WalError> {
     Ok(())
 }
 
-fn lock<D: Disk>(disk: &D, dir: &Path) -> Result<D::Lock, WalError> {
+pub(crate) fn lock<D: Disk>(disk: &D, dir: &Path) -> Result<D::Lock, WalError> {
     let path = dir.join("lock");
     disk.lock(&path).map_err(|error| match error {
         LockError::Held { pid } => WalError::InUse {
@@ -411,11 +417,25 @@ fn claim_for_recovery<D: Disk>(
     if spares.len() > 0 {
         return Ok(());
     }
+
+    // The unused end costs no free space, so it comes first unless it leaves too little room for appending.
+    let (segment, valid_to) = &found.last;
+    let unused = segment
+        .header
+        .bytes
+        .saturating_sub(*valid_to)
+        .min(options.segment_bytes);
+    if unused >= needed.max(options.segment_bytes / 4) {
+        segment.shorten(*valid_to)?;
+        match spares.claim(disk, unused) {
+            Err(WalError::NoSpace { .. }) => {}
+            result => return result,
+        }
+    }
     match spares.claim(disk, options.segment_bytes) {
         Err(WalError::NoSpace { .. }) => {}
         result => return result,
     }
-    let (segment, valid_to) = &found.last;
     segment.shorten(*valid_to)?;
     let mut bytes = options.segment_bytes;
     loop {
@@ -681,8 +701,8 @@ impl<D: Disk> Wal<D> {
             .give_back(&self.disk, &files, self.options.spare_segments_max)
     }
 
-    /// After recovery: cuts what does not exist off the segment that was last, gives back the segments that are not
-    /// needed, and claims ahead.
+    /// After recovery: cuts what does not exist off the segment that was last, and gives back the segments that are not
+    /// needed.
     fn clean_up(
         &mut self,
         last: &SegmentFile<D::File>,
@@ -697,7 +717,7 @@ impl<D: Disk> Wal<D> {
             .give_back(&self.disk, &files, self.options.spare_segments_max)?;
         self.drop_purged()?;
         self.spares.assume_unwritten();
-        self.claim_ahead()
+        Ok(())
     }
 }
 
@@ -724,7 +744,7 @@ impl<F> Found<F> {
             Record::Head(_) => 0,
             Record::HardState(_) => crate::format::HARD_STATE_RECORD_BYTES,
             Record::Reset(base) | Record::Purge(base) => base_record_bytes(base),
-            Record::Truncate(_) => crate::format::TRUNCATE_RECORD_BYTES,
+            Record::Truncate(_) => TRUNCATE_RECORD_BYTES,
             Record::Entry(entry) => crate::format::entry_record_bytes(entry),
         };
         self.tail.iter().map(bytes).sum()

@@ -58,6 +58,7 @@ fn a_full_disk_is_no_failure() {
         };
         let (mut wal, recovered) = open(&disk).unwrap_or_else(|error| panic!("restart {restart}: {error}"));
         assert_eq!(recovered.last_index, last, "restart {restart}");
+        wal.prepare_next().unwrap();
         wal.append(&[vote(restart + 2, 3)])
             .unwrap_or_else(|error| panic!("vote {restart}: {error}"));
         assert_eq!(wal.space(), Space::Exhausted);
@@ -150,4 +151,44 @@ fn a_log_gives_back_one_spare_and_keeps_what_appending_and_recovery_need() {
     drop(wal);
     let (_, recovered) = Wal::open(disk.crash(1), dir(), Options::small(), IDENTITY).unwrap();
     assert_eq!(recovered.last_index, last);
+}
+
+/// The store opens after the log, and may need all the space that is left.
+#[test]
+fn opening_takes_no_free_space() {
+    let mut disk = SimDisk::new(1);
+    let mut wal = create(&disk);
+    wal.append(&[entries(1, 1, 1, 100)]).unwrap();
+    wal.prepare_next().unwrap();
+    wal.release_spare().unwrap();
+    drop(wal);
+    disk.sync_dir(dir()).unwrap();
+    for start in 0..5 {
+        let used = disk.used();
+        disk = disk.restart();
+        drop(open(&disk).unwrap());
+        assert!(disk.used() <= used, "start {start}");
+    }
+}
+
+/// Another program takes each byte that a start frees, and the vote file is lost.
+#[test]
+fn a_log_opens_again_and_again_without_a_free_byte() {
+    let options = Options {
+        segment_bytes: 512 << 10,
+        ..Options::small()
+    };
+    let disk = SimDisk::new(1);
+    let mut wal = Wal::create(disk.clone(), dir(), options.clone(), IDENTITY, &Write::default()).unwrap();
+    wal.append(&[vote(1, 7)]).unwrap();
+    disk.remove(&dir().join("vote")).unwrap();
+    for index in 1..=20 {
+        wal.append(&[entries(index, index, 1, 100)]).unwrap();
+        drop(wal);
+        disk.sync_dir(dir()).unwrap();
+        disk.set_capacity(Some(disk.used()));
+        let (reopened, recovered) = Wal::open(disk.clone(), dir(), options.clone(), IDENTITY).unwrap();
+        assert_eq!((recovered.last_index, recovered.hard_state.vote), (index, 7));
+        wal = reopened;
+    }
 }

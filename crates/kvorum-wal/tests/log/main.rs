@@ -7,3 +7,4 @@ mod crash_points;
 mod faults;
 mod full_disk;
 mod others_bugs;
+mod salvage;
