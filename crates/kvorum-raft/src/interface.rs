@@ -121,7 +121,8 @@ pub enum Input {
     Fetched {
         /// The effect's id.
         id: u64,
-        /// The entries from the first asked-for index on; empty means that the read failed, which is fatal (RP9).
+        /// The entries from the first asked-for index on; empty means that the read failed. That is fatal unless
+        /// they are committed and meant for a peer, which then gets a snapshot (RP9).
         entries: Vec<Entry>,
     },
     /// The state machine has a snapshot that can be sent (SN1).

@@ -17,7 +17,7 @@ pub(crate) enum Stream {
     },
     /// Appends are pipelined within the window.
     Replicate,
-    /// The log no longer reaches back far enough.
+    /// The log no longer reaches back far enough, or cannot be read.
     Snapshot(Transfer),
 }
 
@@ -59,6 +59,8 @@ pub(crate) struct Progress {
     window: VecDeque<(Index, usize)>,
     window_bytes: usize,
     pub fetch: Option<PeerFetch>,
+    /// The first entry of the last read for it that failed, or 0. Its snapshot must cover that entry (RP9).
+    pub unreadable: Index,
     /// An append is due even without entries (RP2).
     pub poked: bool,
     /// The commit index that the peer was told, as far as it has the entries (RP10).
@@ -91,6 +93,7 @@ impl Progress {
             window: VecDeque::new(),
             window_bytes: 0,
             fetch: None,
+            unreadable: 0,
             poked: false,
             told_commit: 0,
             round: 0,

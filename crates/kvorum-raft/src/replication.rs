@@ -239,7 +239,7 @@ impl Raft {
         match peer.stream {
             Stream::Probe { .. } if current => peer.replicate(),
             // Whatever its index: the log continues there (SN1).
-            Stream::Snapshot(_) if matched >= base => peer.replicate(),
+            Stream::Snapshot(_) if matched >= base.max(peer.unreadable) => peer.replicate(),
             Stream::Replicate if current => peer.free_window(matched),
             _ => {}
         }
@@ -333,6 +333,7 @@ impl Raft {
 
     /// Entries read for a peer; used only if its stream still stands where it stood (RP9).
     pub(crate) fn on_fetched_for_peer(&mut self, id: u64, entries: Vec<Entry>) {
+        let commit = self.commit;
         let Some(leader) = self.as_leader_mut() else {
             return;
         };
@@ -343,6 +344,14 @@ impl Raft {
         let Some((&peer_id, peer)) = found else { return };
         let Some(fetch) = peer.fetch.take() else { return };
         let stands = peer.stream == Stream::Replicate && peer.epoch == fetch.epoch && peer.next == fetch.from;
+        // A snapshot can stand in for unreadable entries, but only for committed ones.
+        if entries.is_empty() && fetch.from <= commit {
+            if stands {
+                peer.unreadable = fetch.from;
+                peer.want_snapshot();
+            }
+            return;
+        }
         if self.check_fetched(fetch.from, &entries) && stands {
             self.send_in_window(peer_id, entries);
         }

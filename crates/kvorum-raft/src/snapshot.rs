@@ -36,12 +36,19 @@ impl Raft {
             return;
         }
         let since = self.active_since();
-        let at_least = self.log.base().index.max(self.member_since(id));
+        let at_least = self.snapshot_index_min(id);
         let Some(peer) = self.peer_mut(id) else { return };
         if peer.stream == Stream::Snapshot(Transfer::Wanted) && peer.is_active(since) {
             peer.stream = Stream::Snapshot(Transfer::Building);
             self.outbox.push(Effect::NeedSnapshot { peer: id, at_least });
         }
+    }
+
+    /// The index that a snapshot must cover to be of use to the peer.
+    fn snapshot_index_min(&self, id: MemberId) -> Index {
+        let peer = self.as_leader().and_then(|leader| leader.peers.get(&id));
+        let unreadable = peer.map_or(0, |peer| peer.unreadable);
+        self.log.base().index.max(self.member_since(id)).max(unreadable)
     }
 
     /// The index from which on every configuration contains `id`: an older snapshot would not know it.
@@ -52,7 +59,7 @@ impl Raft {
     }
 
     pub(crate) fn on_snapshot_built(&mut self, id: MemberId, meta: SnapshotMeta) {
-        let at_least = self.log.base().index.max(self.member_since(id));
+        let at_least = self.snapshot_index_min(id);
         let handed = self.handed;
         let known = self.log.term_at(meta.last.index);
         let right = known == Some(meta.last.term)

@@ -226,6 +226,23 @@ fn a_lost_head_leaves_no_gap_and_a_lost_owner_admits_no_other_key() {
 }
 
 #[test]
+fn an_unreadable_entry_leaves_a_gap_only_if_no_member_can_read_it() {
+    for (damaged, gaps) in [(&[2][..], 0), (&[1, 2, 3][..], 1)] {
+        for mut world in worlds() {
+            (0..5).for_each(|_| world.write());
+            let index = world.newest() as u64 - 1;
+            world
+                .cluster()
+                .unreadable
+                .extend(damaged.iter().map(|id| (*id, index)));
+            world.pass(700, 0);
+            assert_eq!(world.catalog().gaps().len(), gaps, "{damaged:?}");
+            world.check([world.newest()]);
+        }
+    }
+}
+
+#[test]
 fn a_writer_without_the_next_entries_leaves_them_to_a_member_that_has_them() {
     for mut world in worlds() {
         (0..5).for_each(|_| world.write());

@@ -133,6 +133,8 @@ struct Cluster {
     uuid: u128,
     log: Vec<(Entry, Point)>,
     leader: u64,
+    /// For some members, an entry that is damaged in their log.
+    unreadable: BTreeMap<u64, u64>,
     /// The log's limit, in entries.
     entries_max: u64,
     /// Of each member: the last entry that it has purged, and the one above which it keeps them.
@@ -190,6 +192,13 @@ impl Member for Modelled {
 
     fn entries(&self, first: u64, last: u64, bytes_max: usize) -> Result<Vec<Entry>, String> {
         let cluster = self.1.lock().unwrap();
+        if cluster
+            .unreadable
+            .get(&self.0)
+            .is_some_and(|index| (first..=last).contains(index))
+        {
+            return Err("damaged".to_owned());
+        }
         let entries = cluster.log[first as usize - 1..last as usize]
             .iter()
             .take(1 + bytes_max / 16);

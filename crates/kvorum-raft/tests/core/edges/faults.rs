@@ -140,7 +140,7 @@ fn nothing_follows_a_failure() {
 }
 
 #[test]
-fn rp9_a_failed_or_wrong_local_read_is_fatal_and_a_stale_one_is_ignored() {
+fn rp9_a_failed_read_for_a_peer_starts_a_snapshot_a_wrong_one_is_fatal_and_a_stale_one_is_ignored() {
     let small = Options {
         cache_bytes_max: 0,
         window_messages: 1,
@@ -182,13 +182,23 @@ fn rp9_a_failed_or_wrong_local_read_is_fatal_and_a_stale_one_is_ignored() {
     let mut one = One::leader(small.clone());
     let (id, from) = lagging(&mut one).unwrap();
     assert_eq!(from, 3);
-    assert!(
-        fatal(&one.step(Input::Fetched {
+    assert_eq!(
+        one.step(Input::Fetched {
             id,
             entries: Vec::new()
-        }))
-        .contains("could not be read from entry 3")
+        }),
+        [Effect::NeedSnapshot { peer: 3, at_least: 3 }]
     );
+    // A late acknowledgement of the readable entries does not cancel the snapshot.
+    let late = MessageBody::AppendReply {
+        epoch: 2,
+        round: 0,
+        prev: 1,
+        result: AppendResult::Matched(2),
+    };
+    let term = one.raft.term();
+    assert_eq!(one.from(3, term, late), []);
+
     let mut one = One::leader(small.clone());
     let (id, _) = lagging(&mut one).unwrap();
     assert!(
