@@ -200,8 +200,8 @@ data:
             labels:
               severity: critical
             annotations:
-              summary: "The log of {{ $labels.instance }} is damaged; a restart of the member would fail."
-              action: The member replaces the file once no peer and no backup needs it. If the alert persists, run kvorum member replace.
+              summary: "The log of {{ $labels.instance }} is damaged; a restart of the member may fail."
+              action: The member replaces the file once no peer and no backup needs it. If the alert persists, save a snapshot, and restart the member.
 
           - alert: KvorumBackupBroken
             expr: max by (job) (kvorum_backup_broken{job=~".+"}) == 1

@@ -312,8 +312,8 @@ tests:
         exp_alerts:
           - exp_labels: {job: raft-kv-store, instance: a, severity: critical}
             exp_annotations:
-              summary: The log of a is damaged; a restart of the member would fail.
-              action: The member replaces the file once no peer and no backup needs it. If the alert persists, run kvorum member replace.
+              summary: The log of a is damaged; a restart of the member may fail.
+              action: The member replaces the file once no peer and no backup needs it. If the alert persists, save a snapshot, and restart the member.
       - {alertname: KvorumLogDamaged, eval_time: 11m}
       - {alertname: KvorumBackupStale, eval_time: 10m}
       - alertname: KvorumBackupStale

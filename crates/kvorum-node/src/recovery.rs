@@ -116,6 +116,16 @@ pub fn sole_voter_write_at(raft: &Raft, unix_ms: u64) -> Write {
     }
 }
 
+/// The base of a log that begins after the last entry of this store, for [`kvorum_wal::salvage`].
+pub fn stored_base<S: Store>(machine: &StateMachine<S>) -> Result<Base, ApplyError> {
+    let (term, index) = machine.applied();
+    Ok(Base {
+        index,
+        term,
+        configuration: encoded(&configuration(machine)?),
+    })
+}
+
 /// Assembles a replica from an open log, what it recovered, and an open state machine.
 ///
 /// `install` is the store's install record, if it has one: (index, term) of a snapshot that was installed and
@@ -130,12 +140,12 @@ pub fn assemble<D: Disk, S: Store>(
 ) -> Result<Replica<D, S>, RecoveryError> {
     let (term, index) = machine.applied();
     let applied = LogId { term, index };
-    let held = configuration(&machine)?;
+    let stored = stored_base(&machine)?;
     if let Some((index, term)) = install
         && applied == (LogId { term, index })
         && !log_holds(&recovered, applied)
     {
-        recovered = reset_log(&mut wal, recovered, applied, &held)?;
+        recovered = reset_log(&mut wal, recovered, stored)?;
     }
     let time_ms = recovered_time(&recovered).max(machine.time_ms());
     let restored = restore(recovered, applied)?;
@@ -207,15 +217,9 @@ fn log_holds(recovered: &Recovered, id: LogId) -> bool {
 fn reset_log<D: Disk>(
     wal: &mut Wal<D>,
     recovered: Recovered,
-    applied: LogId,
-    configuration: &Configuration,
+    base: Base,
 ) -> Result<Recovered, RecoveryError> {
-    let base = Base {
-        index: applied.index,
-        term: applied.term,
-        configuration: encoded(configuration),
-    };
-    let term = recovered.hard_state.term.max(applied.term);
+    let term = recovered.hard_state.term.max(base.term);
     let vote = if term == recovered.hard_state.term {
         recovered.hard_state.vote
     } else {
@@ -225,17 +229,17 @@ fn reset_log<D: Disk>(
     wal.append(&[Write {
         hard_state: Some(hard_state),
         reset: Some(base.clone()),
-        commit_mark: applied.index,
+        commit_mark: base.index,
         ..Write::default()
     }])?;
     Ok(Recovered {
         hard_state,
-        base,
         entries: Vec::new(),
         terms: Vec::new(),
         kinds_kept: Vec::new(),
-        last_index: applied.index,
-        commit_mark: applied.index,
+        last_index: base.index,
+        commit_mark: base.index,
+        base,
         ..recovered
     })
 }

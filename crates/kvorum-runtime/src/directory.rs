@@ -16,6 +16,7 @@
 
 pub(crate) mod aside;
 pub(crate) mod claim;
+mod damaged_log;
 pub(crate) mod fence;
 pub(crate) mod free;
 pub(crate) mod identity;
@@ -41,6 +42,7 @@ use kvorum_wal::disk::{LockError, RealDisk, RealLock};
 use kvorum_wal::{Disk, Recovered, Wal, WalError};
 
 use self::claim::{Anchors, Claim};
+use self::damaged_log::restore_store_only;
 use self::identity::{Identity, IdentityError};
 use self::log_disk::LogDisk;
 use self::placement::{refuse_strange_content, replace_it};
@@ -150,9 +152,14 @@ impl Directory {
             ),
             _ => String::new(),
         };
+        let or_store = if part == "log" {
+            format!(", or run {}", restore_store_only(&self.path))
+        } else {
+            String::new()
+        };
         self.unusable(format!(
             "its {part} is gone from {}; mount its disk, or correct --{part}-dir; {after_restore}otherwise this member lost \
-             its data: {}",
+             its data: {}; if no other member has the data, restore a backup{or_store}",
             dir.display(),
             replace_it(&self.identity.name)
         ))
@@ -197,6 +204,16 @@ impl Directory {
 
     /// Opens the log. Creates it if this is the member's first start.
     pub(crate) fn open_log(&mut self) -> Result<(Wal<LogDisk>, Recovered), StartError> {
+        self.create_log_if_new()?;
+        self.open_existing_log().map_err(log_error)
+    }
+
+    fn open_existing_log(&self) -> Result<(Wal<LogDisk>, Recovered), WalError> {
+        let mark = self.identity.log_mark();
+        Wal::open(self.log_disk.clone(), &self.log_dir(), self.log_options(), &mark)
+    }
+
+    fn create_log_if_new(&mut self) -> Result<(), StartError> {
         let dir = self.log_dir();
         self.anchor(&dir)?;
         let mark = self.identity.log_mark();
@@ -221,7 +238,7 @@ impl Directory {
             self.identity.started = true;
             self.store_identity()?;
         }
-        Wal::open(self.log_disk.clone(), &dir, self.log_options(), &mark).map_err(log_error)
+        Ok(())
     }
 
     /// Opens the store. A missing store is created empty and later rebuilt from the log. Fails if the store is missing
@@ -270,11 +287,13 @@ impl Directory {
     pub(crate) fn damaged_alone(&self, why: &str) -> StartError {
         let dir = self.store_dir();
         let damage = describe(&dir, why, &kvorum_mvcc::lsm::damaged_files(&dir));
-        let why = format!(
-            "{damage}, and this member has no peer to rebuild it from; restore a backup with `kvorum restore`; if its \
-             cluster has other members, {}",
-            replace_it(&self.identity.name)
+        let mut why = format!(
+            "{damage}, and this member has no peer to rebuild it from; restore a backup with `kvorum restore`"
         );
+        // The log of a member that is still joining may list only the first member of its cluster.
+        if self.identity.initial_members.len() != 1 {
+            why += &format!("; {}", replace_it(&self.identity.name));
+        }
         StartError::Directory { dir, why }
     }
 

@@ -59,6 +59,9 @@ pub struct RestoreArgs {
     /// Accept a snapshot of etcd whose checksum is missing or wrong, such as a copy of member/snap/db
     #[arg(long)]
     skip_hash_check: bool,
+    /// Read only the store of a data directory whose log is damaged or lost. The latest writes may be missing
+    #[arg(long)]
+    store_only: bool,
     #[command(flatten)]
     skip: SkipArgs,
     /// Output format
@@ -130,6 +133,7 @@ pub fn run(args: RestoreArgs) -> Result<(), Failure> {
     let options = args.member.options(&args.data_dir, args.skip.options()?)?;
     let mut how = RestoreOptions::default();
     how.skip_hash_check = args.skip_hash_check;
+    how.store_only = args.store_only;
     how.bump_revision = args.bump_revision.unwrap_or(0);
     how.keep_revisions = args.keep_revisions;
     let is_json = args.output == Format::Json;

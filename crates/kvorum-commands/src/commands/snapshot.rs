@@ -11,7 +11,9 @@ use kvorum_cli::progress;
 use kvorum_cli::text::counted;
 use kvorum_etcdctl::restoring::print_in_doubt;
 use kvorum_options::MemberOptions;
-use kvorum_runtime::restore::{Backup, SnapshotFormat, inspect, save_directory};
+use kvorum_runtime::restore::{
+    Backup, SnapshotFormat, inspect, save_directory, save_store, store_only_warning,
+};
 
 use crate::commands::backup::{self, KeyArgs, TakeoverArgs, point_json, point_text};
 use crate::commands::restore::{self, SkipArgs};
@@ -53,6 +55,9 @@ struct SaveArgs {
     /// Read the data directory of a stopped member of kvorum or etcd, instead of asking a running member
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
+    /// Read only the store of that directory, if its log is damaged or lost. The latest writes may be missing
+    #[arg(long, requires = "data_dir", conflicts_with = "from")]
+    store_only: bool,
     /// Read the backup in this directory or s3://BUCKET/PREFIX, instead of asking a running member
     #[arg(long, value_name = "LOCATION", conflicts_with = "data_dir")]
     from: Option<String>,
@@ -227,8 +232,16 @@ async fn write(args: &SaveArgs, mut out: &mut dyn Write) -> Result<u64, Failure>
     };
     let format = args.format.into();
     let scratch = scratch_for(&args.file)?;
-    let saved = progress::shown(|progress| save_directory(dir, &scratch, format, out, progress));
+    let save = if args.store_only {
+        save_store
+    } else {
+        save_directory
+    };
+    let saved = progress::shown(|progress| save(dir, &scratch, format, out, progress));
     let saved = saved.map_err(|error| Failure::error(error.to_string()))?;
     print_in_doubt(saved.in_doubt);
+    if args.store_only {
+        eprintln!("{}", store_only_warning(saved.revision));
+    }
     Ok(saved.bytes)
 }

@@ -49,7 +49,9 @@ pub enum IdentityError {
     )]
     Io(#[from] io::Error),
     /// The file is damaged.
-    #[error("the file `identity` is damaged ({0}); restore it from a copy, or replace this member")]
+    #[error(
+        "the file `identity` is damaged ({0}); restore it from a copy, or if its cluster has other members, replace this member; `kvorum restore --store-only` does not need it"
+    )]
     Damaged(String),
     /// The file has a newer format.
     #[error("the file `identity` has format `{0}`, which is newer than this kvorum: upgrade this member")]

@@ -17,11 +17,11 @@ const DATA: [&str; 3] = ["log", "store", "vote"];
 /// The entries that a member may create before its log.
 const PRELIMINARY: [&str; 3] = ["lock", "identity", "identity.tmp"];
 
-/// The advice for a member that has lost its data.
+/// The advice for a member that has lost its data, and so cannot tell whether it has peers.
 pub(crate) fn replace_it(name: &str) -> String {
     format!(
-        "run `kvorum member replace {}`, then start this member with an empty directory and --join; keep the \
-         old files until it serves",
+        "if its cluster has other members, run `kvorum member replace {}`, then start this member with an empty directory \
+         and --join; keep the old files until it serves",
         word(name)
     )
 }

@@ -1,7 +1,7 @@
 //! From the files of a data directory to a replica.
 
 use kvorum_mvcc::{LsmStore, OpenError, StateMachine, StoreError, lsm};
-use kvorum_node::recovery::{Replica, assemble, assemble_damaged};
+use kvorum_node::recovery::{RecoveryError, Replica, assemble, assemble_damaged};
 use kvorum_wal::VoteCopy;
 
 use super::log_disk::LogDisk;
@@ -20,7 +20,7 @@ pub(crate) fn recover(
     store_options: &lsm::Options,
     machine_options: kvorum_mvcc::Options,
 ) -> Result<(Replica<LogDisk, LsmStore>, Option<String>), StartError> {
-    let (wal, recovered) = directory.open_log()?;
+    let (wal, recovered) = directory.open_or_repair_log(store_options, &machine_options)?;
     if recovered.report.torn_tail.is_some() {
         tracing::info!("truncated an incomplete, unacknowledged write at the end of the log");
     }
@@ -35,8 +35,13 @@ pub(crate) fn recover(
             directory.refuse_foreign_store(machine.cluster().uuid)?;
             let install = machine.store().install_record().map_err(StartError::other)?;
             let installed = install.map(|record| (record.index, record.term));
+            let advice = directory.advice_without_log(&machine);
+            let is_ahead_of_log = machine.applied().1 > recovered.last_index;
             let replica = assemble(node_options, wal, recovered, machine, installed, clock::now());
-            let replica = replica.map_err(StartError::other)?;
+            let replica = replica.map_err(|error| match error {
+                RecoveryError::Start(why) if is_ahead_of_log => StartError::Other(format!("{why}; {advice}")),
+                error => StartError::other(error),
+            })?;
             if let Some(record) = install {
                 let store = replica.apply.machine().store();
                 settle_install(store, record).map_err(StartError::other)?;

@@ -453,12 +453,13 @@ fn run_threads(
         backup.watch_space(&space);
     }
     let files = log.reader().wal();
-    let reader = workers::log_reader(log.reader(), &wiring)?;
+    let entries = log.reader();
     let writer = workers::log_writer(log, space.clone(), &wiring)?;
     let measure = workers::deletion_meter(apply.machine().reader(), &wiring);
     let quota_bytes = options.quota.bytes as u64;
     let applier = workers::applier(apply, piece_bytes, quota_bytes, space, &wiring, &network)?;
     let hub = workers::watch_hub(watch_driver, &wiring)?;
+    let reader = workers::log_reader(entries, &applier, &wiring)?;
     let scrub = workers::scrub(&options.backup, files, &writer, &applier, &wiring)?;
     let withdrawal = workers::withdrawal(&directory, &applier, &wiring, &network);
     let outlets = Outlets {

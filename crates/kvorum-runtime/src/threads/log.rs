@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
 
 use kvorum_node::space::{Disks, Part};
@@ -15,6 +15,7 @@ use kvorum_raft::{Persist, SnapshotMeta};
 use kvorum_wal::{Disk, Space, WalError};
 
 use crate::directory::space::SpaceWatch;
+use crate::threads::apply::ApplyWork;
 use crate::threads::inbox::InputSender;
 use crate::threads::log_metrics::LogMetrics;
 
@@ -54,6 +55,8 @@ pub(crate) fn run_writer<D: Disk>(
     space: &SpaceWatch,
     metrics: &Arc<LogMetrics>,
 ) -> Result<(), WalError> {
+    // Opening the log claimed no spares, so that the store had the free space for its recovery.
+    fatal_to_replica(log.wal().prepare_next(), inbox)?;
     let mut exhausted = false;
     loop {
         let mut waiting = match work.recv_timeout(SPACE_RETRY) {
@@ -186,7 +189,12 @@ fn fatal_to_replica<T>(result: Result<T, WalError>, inbox: &InputSender) -> Resu
 }
 
 /// Runs the log reader until all senders of `work` are dropped.
-pub(crate) fn run_reader<D: Disk>(log: &LogReader<D>, work: &Receiver<FetchWork>, inbox: &InputSender) {
+pub(crate) fn run_reader<D: Disk>(
+    log: &LogReader<D>,
+    work: &Receiver<FetchWork>,
+    inbox: &InputSender,
+    applier: &Sender<ApplyWork>,
+) {
     while let Ok(FetchWork {
         id,
         from,
@@ -195,10 +203,16 @@ pub(crate) fn run_reader<D: Disk>(log: &LogReader<D>, work: &Receiver<FetchWork>
     }) = work.recv()
     {
         let entries = log.fetch(from, to, bytes_max).unwrap_or_else(|error| {
-            // Reports a failed read as an empty result. If the Raft core still needs the entries, the member stops.
-            tracing::warn!(
-                "cannot read entries {from} to {to} from the log; a snapshot may have replaced them: {error}"
-            );
+            if error.is_damage() {
+                tracing::error!("cannot read entries {from} to {to}; a peer that needs them gets a snapshot; check this member's disk ({error})");
+                // A restart can drop the damaged entries once the store has them on disk. A failed send means that the member stops.
+                let _ = applier.send(ApplyWork::Flush);
+            } else {
+                tracing::warn!(
+                    "cannot read entries {from} to {to} from the log; a snapshot may have replaced them: {error}"
+                );
+            }
+            // An empty result reports the failure. If this member has yet to apply the entries, it stops.
             Vec::new()
         });
         inbox(Input::Fetched { id, entries });

@@ -147,8 +147,8 @@ impl Scrubber {
             }
             if polls == REPAIR_POLLS {
                 tracing::error!(
-                    "the damaged part of the log is still needed, by a slow peer or by the backup; this member could not restart \
-                     now; if that lasts, use `kvorum member replace`"
+                    "the damaged part of the log is still needed, by a slow peer, by the backup, or by a store that cannot be \
+                     flushed; run `kvorum doctor`, and save a snapshot before you restart this member"
                 );
             }
         }

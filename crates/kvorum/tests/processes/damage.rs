@@ -54,7 +54,7 @@ async fn a_rotten_log_record_stops_the_member_and_is_not_cut() {
     let before = content(&log);
 
     let refused = cluster.members[0].refused(&[]).await;
-    refused.failed(1, &["corrupt", "replace"]);
+    refused.failed(1, &["corrupt", "restore a backup"]);
     for (path, bytes) in before {
         let name = path.file_name().unwrap().to_owned();
         if name == "lock" {
@@ -391,7 +391,10 @@ async fn damage_beside_the_log_is_named_with_what_to_do() {
     let member = &mut cluster.members[0];
     member.client().put("key-1", "1").await.unwrap();
     member.kill().await;
-    let remedy = ["kvorum member replace n1", "empty directory and --join"];
+    let remedy = [
+        "if its cluster has other members, run `kvorum member replace n1`",
+        "empty directory and --join",
+    ];
 
     let store = member.data_dir.join("store");
     let shown = store.display().to_string();
@@ -401,7 +404,8 @@ async fn damage_beside_the_log_is_named_with_what_to_do() {
         fs::write(&path, b"x").unwrap();
         let refused = member.refused(&[]).await;
         let name = path.file_name().unwrap().to_str().unwrap();
-        refused.failed(1, &[&shown, "damaged", name, remedy[0], remedy[1]]);
+        refused.failed(1, &[&shown, "damaged", name, "restore a backup"]);
+        assert!(!refused.stderr.contains("replace"), "{refused:?}");
         fs::write(&path, whole).unwrap();
     }
 

@@ -17,6 +17,7 @@ mod command_line;
 mod completion;
 mod contexts;
 mod damage;
+mod damaged_log;
 mod dashboards;
 mod demo;
 mod descriptors;

@@ -36,8 +36,9 @@ pub use self::past::{Fate, Past};
 pub use self::replay::Reached;
 use self::saved::{HASH_BYTES, Saved};
 use self::state::State;
+pub use self::survivor::store_only_warning;
 pub(crate) use self::target::discard_partial;
-pub use self::tools::{SavedDirectory, SnapshotFormat, SnapshotStatus, inspect, save_directory};
+pub use self::tools::{SavedDirectory, SnapshotFormat, SnapshotStatus, inspect, save_directory, save_store};
 use super::site_advice;
 use crate::directory;
 use crate::directory::identity::initial_members_by_id;
@@ -93,6 +94,8 @@ pub struct RestoreOptions {
     pub bump_revision: u64,
     /// Go on with the revision and the history of a backup's moment, unless there is a `bump_revision`.
     pub keep_revisions: bool,
+    /// Read only the store of a data directory, whose log is damaged or lost. The latest writes may then be missing.
+    pub store_only: bool,
     /// The ID of the etcd cluster that the new one follows.
     pub(crate) follows: Option<u64>,
 }
@@ -125,11 +128,17 @@ pub fn restore_from(
     progress: Progress<'_>,
 ) -> Result<RestoreReport, Error> {
     check_bump(how)?;
+    if how.store_only && !matches!(source, Source::Path(dir) if dir.is_dir()) {
+        return Err(ErrorKind::Invalid.because(
+            "--store-only needs the data directory of a member; check the source, or remove the flag",
+        ));
+    }
     if let Source::Backup(backup) = source {
         return backup.restore(options, how, progress);
     }
     restore_with(options, |partial, store| {
         let state = match source {
+            Source::Path(dir) if how.store_only => State::of_store(dir, store, partial, progress)?,
             Source::Path(dir) if dir.is_dir() => State::of_directory(options, dir, store, partial, progress)?,
             source => State::of_snapshot(Saved::open(source, partial)?, store, how, progress)?,
         };

@@ -12,7 +12,7 @@ use kvorum_options::MemberOptions;
 use kvorum_raft::Configuration;
 
 use super::saved::{Saved, read_frames};
-use super::survivor::Survivor;
+use super::survivor::{Survivor, store_only_warning};
 use super::{Error, ErrorKind, Progress, RestoreOptions, RestoreReport, Restored};
 
 /// A state in a store that is not current yet.
@@ -127,6 +127,25 @@ impl State {
         let work =
             tempfile::tempdir_in(scratch).map_err(|error| ErrorKind::Target.in_directory(scratch, error))?;
         let survivor = Survivor::open(from, work.path(), &options.skip_entries)?;
+        State::of_survivor(&survivor, store, progress)
+    }
+
+    /// The state in the store of a stopped member, without its log. Uses `scratch` for a copy of the store.
+    pub(super) fn of_store(
+        from: &Path,
+        store: LsmStore,
+        scratch: &Path,
+        progress: Progress<'_>,
+    ) -> Result<State, Error> {
+        let work =
+            tempfile::tempdir_in(scratch).map_err(|error| ErrorKind::Target.in_directory(scratch, error))?;
+        let survivor = Survivor::open_store(from, work.path())?;
+        let mut state = State::of_survivor(&survivor, store, progress)?;
+        state.notes.push(store_only_warning(state.machine.revision()));
+        Ok(state)
+    }
+
+    fn of_survivor(survivor: &Survivor, store: LsmStore, progress: Progress<'_>) -> Result<State, Error> {
         let (mut frames, mut sink, mut read) = (survivor.machine.snapshot(), SnapshotSink::new(store)?, 0);
         while let Some(frame) = frames.next_frame()? {
             read += frame.len() as u64;

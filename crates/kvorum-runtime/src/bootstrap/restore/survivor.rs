@@ -5,15 +5,17 @@
 //! the entries are applied to the copy.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use kvorum_model::Revision;
 use kvorum_mvcc::{LsmStore, SkipEntry, StateMachine, lsm};
 use kvorum_node::discovery::Content;
-use kvorum_node::recovery::assemble;
+use kvorum_node::recovery::{assemble, stored_base};
 use kvorum_options::MemberOptions;
 use kvorum_wal::disk::{LockError, RealDisk, RealLock, inherit_owner};
-use kvorum_wal::{Disk, Wal};
+use kvorum_wal::{Base, Disk, Recovered, SalvageError, Wal, WalError, salvage};
 
+use super::state::is_of_etcd;
 use super::{Error, ErrorKind};
 use crate::directory::aside;
 use crate::directory::identity::Identity;
@@ -25,8 +27,10 @@ use crate::threads::clock;
 const NO_STORE: &str = "its `store` is empty; if the store is elsewhere, symlink it into this directory";
 const NO_STATE: &str =
     "its member never received the data of its cluster; use the directory of another member, or a backup";
+const NEVER_FLUSHED: &str = "its store was never flushed, so all of its writes are in the log; use the directory of another member, or a backup";
+const STORE_ONLY: &str = "--store-only recovers the store without the log, and may lose the latest writes";
 
-/// A copy of a member's state with its whole log applied. The member's data directory stays locked until this value is
+/// A copy of a member's state. The member's data directory stays locked until this value is
 /// dropped, so that the member cannot start.
 pub(super) struct Survivor {
     pub(super) machine: StateMachine<LsmStore>,
@@ -55,38 +59,11 @@ impl Survivor {
                 None => invalid("it contains no data of a member"),
             }
         })?;
-        let lock = RealDisk
-            .lock_for_reading(&from.join("lock"))
-            .map_err(|error| match error {
-                LockError::Held { pid } => format!("process {pid} uses it; stop that member first"),
-                LockError::Io(error) => format!("it cannot be locked: {error}"),
-            });
-        let lock = lock.map_err(|why| ErrorKind::Unavailable.in_directory(from, why))?;
-        // The lock file may be new, and the member does not start if root owns it.
-        inherit_owner(from, Path::new("lock"))
-            .map_err(|error| ErrorKind::Unavailable.in_directory(from, error))?;
-        let (log_dir, store_dir) = (work.join("log"), work.join("store"));
-        for (name, to) in [("log", &log_dir), ("store", &store_dir)] {
-            copy(&from.join(name), to).map_err(|error| {
-                let kind = match error.kind() {
-                    io::ErrorKind::NotFound => ErrorKind::Invalid,
-                    io::ErrorKind::StorageFull => ErrorKind::Target,
-                    _ => ErrorKind::Unavailable,
-                };
-                let why = format!(
-                    "cannot copy its `{name}`: {error} (if `{name}` is elsewhere, symlink it into this directory)"
-                );
-                kind.in_directory(from, why)
-            })?;
-        }
-        let opened = Wal::open(
-            LogDisk::default(),
-            &log_dir,
-            kvorum_wal::Options::default(),
-            &identity.log_mark(),
-        );
-        let (wal, recovered) = opened.map_err(|error| damaged(&error))?;
-        let (last, mark) = (recovered.last_index, recovered.commit_mark);
+        let lock = lock(from)?;
+        let store_dir = copy_part(from, "store", work)?;
+        let log_dir = copy_part(from, "log", work)?;
+        // With --log-dir, the second copy of the vote is beside the identity. Only the repair of a damaged log needs it.
+        let vote_dir = from.join("vote").exists().then(|| from.to_owned());
         let open_store = match LsmStore::exists(&store_dir).map_err(|error| damaged(&error))? {
             true => LsmStore::open,
             false if identity.is_restored() => return Err(invalid(NO_STORE)),
@@ -100,11 +77,23 @@ impl Survivor {
         };
         let machine = StateMachine::open(store, machine_options);
         let machine = machine.map_err(|error| damaged(&error))?;
+        let stored = stored_base(&machine).map_err(|error| damaged(&error))?;
+        let (wal, recovered) = open_log(&log_dir, vote_dir, &identity, &stored).map_err(|error| {
+            if !error.is_damage() && !matches!(error, WalError::Missing { .. }) {
+                return damaged(&error);
+            }
+            // The operator knows the original files, not the copies.
+            let why = error
+                .to_string()
+                .replace(&*log_dir.to_string_lossy(), &from.join("log").to_string_lossy());
+            damaged(&format!("{why}; {STORE_ONLY}"))
+        })?;
+        let (last, mark) = (recovered.last_index, recovered.commit_mark);
         let options =
             node_options(&MemberOptions::default(), &identity, 0).map_err(|error| damaged(&error))?;
         let installed = install.map(|record| (record.index, record.term));
         let replica = assemble(options, wal, recovered, machine, installed, clock::now());
-        let mut replica = replica.map_err(|error| damaged(&error))?;
+        let mut replica = replica.map_err(|error| damaged(&format!("{error}; {STORE_ONLY}")))?;
         if !Content::of(&replica.node.status()).has_state {
             return Err(invalid(NO_STATE));
         }
@@ -115,6 +104,98 @@ impl Survivor {
             in_doubt: last.saturating_sub(known),
             _lock: lock,
         })
+    }
+
+    /// Like [`Survivor::open`], but reads only the store, which lacks the writes since its last flush.
+    pub(super) fn open_store(from: &Path, work: &Path) -> Result<Survivor, Error> {
+        let invalid = |why: &str| ErrorKind::Invalid.in_directory(from, why);
+        let damaged = |why: &dyn std::fmt::Display| ErrorKind::Damaged.in_directory(from, why);
+        if is_of_etcd(from) {
+            return Err(invalid(
+                "it belongs to etcd; restore its member/snap/db with --skip-hash-check instead",
+            ));
+        }
+        if !LsmStore::exists(&from.join("store")).map_err(|error| damaged(&error))? {
+            return Err(invalid(NO_STORE));
+        }
+        let lock = lock(from)?;
+        let store = LsmStore::open(&copy_part(from, "store", work)?, lsm::Options::default());
+        let store = store.map_err(|error| damaged(&error))?;
+        let machine = StateMachine::open(store, kvorum_mvcc::Options::default());
+        let machine = machine.map_err(|error| damaged(&error))?;
+        if machine.applied().1 == 0 {
+            return Err(invalid(NEVER_FLUSHED));
+        }
+        Ok(Survivor {
+            machine,
+            in_doubt: 0,
+            _lock: lock,
+        })
+    }
+}
+
+/// The warning for data that comes from a store without its log.
+pub fn store_only_warning(revision: Revision) -> String {
+    format!(
+        "warning: recovered revision {revision} from the store alone; later writes may be missing, even acknowledged ones"
+    )
+}
+
+/// Keeps the member in `from` from starting.
+fn lock(from: &Path) -> Result<Option<RealLock>, Error> {
+    let lock = RealDisk
+        .lock_for_reading(&from.join("lock"))
+        .map_err(|error| match error {
+            LockError::Held { pid } => format!("process {pid} uses it; stop that member first"),
+            LockError::Io(error) => format!("it cannot be locked: {error}"),
+        });
+    let lock = lock.map_err(|why| ErrorKind::Unavailable.in_directory(from, why))?;
+    // The lock file may be new, and the member does not start if root owns it.
+    inherit_owner(from, Path::new("lock"))
+        .map_err(|error| ErrorKind::Unavailable.in_directory(from, error))?;
+    Ok(lock)
+}
+
+/// Copies the `log` or the `store` into `work`, and returns the path of the copy.
+fn copy_part(from: &Path, name: &str, work: &Path) -> Result<PathBuf, Error> {
+    let to = work.join(name);
+    copy(&from.join(name), &to).map_err(|error| {
+        let kind = match error.kind() {
+            io::ErrorKind::NotFound => ErrorKind::Invalid,
+            io::ErrorKind::StorageFull => ErrorKind::Target,
+            _ => ErrorKind::Unavailable,
+        };
+        let mut why = format!(
+            "cannot copy its `{name}`: {error} (if `{name}` is elsewhere, symlink it into this directory)"
+        );
+        if name == "log" && kind != ErrorKind::Target {
+            why += &format!("; if it is lost, {STORE_ONLY}");
+        }
+        kind.in_directory(from, why)
+    })?;
+    Ok(to)
+}
+
+/// Opens the copy of a log, and repairs it as a start would. Nothing is written to `vote_dir`.
+fn open_log(
+    dir: &Path,
+    vote_dir: Option<PathBuf>,
+    identity: &Identity,
+    stored: &Base,
+) -> Result<(Wal<LogDisk>, Recovered), WalError> {
+    let options = kvorum_wal::Options {
+        vote_dir,
+        ..kvorum_wal::Options::default()
+    };
+    let mark = identity.log_mark();
+    let open = || Wal::open(LogDisk::default(), dir, kvorum_wal::Options::default(), &mark);
+    match open() {
+        Err(damage) if damage.is_damage() => match salvage(&RealDisk, dir, &options, &mark, stored) {
+            Ok(()) => open(),
+            Err(SalvageError::Needed(_)) => Err(damage),
+            Err(SalvageError::Log(error)) => Err(error),
+        },
+        opened => opened,
     }
 }
 

@@ -4,6 +4,7 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use kvorum_etcd::{Database, Export};
+use kvorum_model::Revision;
 use kvorum_mvcc::{LsmStore, SnapshotCheck, StateMachine};
 use kvorum_options::MemberOptions;
 use kvorum_raft::Configuration;
@@ -37,7 +38,7 @@ pub struct SnapshotStatus {
     pub etcd: Option<kvorum_etcd::Status>,
 }
 
-/// The result of [`save_directory`].
+/// The result of [`save_directory`] and [`save_store`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SavedDirectory {
@@ -45,6 +46,8 @@ pub struct SavedDirectory {
     pub bytes: u64,
     /// See [`RestoreReport::in_doubt`](super::RestoreReport::in_doubt).
     pub in_doubt: u64,
+    /// The newest revision in the snapshot.
+    pub revision: Revision,
 }
 
 /// Checks that a saved snapshot is complete and undamaged. Blocks. A database of etcd without a checksum is accepted. etcd's format
@@ -99,10 +102,7 @@ pub fn save_directory(
     out: &mut dyn Write,
     progress: Progress<'_>,
 ) -> Result<SavedDirectory, Error> {
-    let work = tempfile::tempdir_in(scratch);
-    let work = work.map_err(|error| {
-        ErrorKind::Target.because(format!("cannot write to {}: {error}", scratch.display()))
-    })?;
+    let work = work_dir(scratch)?;
     if is_of_etcd(from) {
         let options = MemberOptions::default();
         let store = new_store(&options, &work.path().join("store"))?;
@@ -111,12 +111,44 @@ pub fn save_directory(
         return Ok(SavedDirectory {
             bytes: save(&state.machine, format, out, progress)?,
             in_doubt: state.in_doubt,
+            revision: state.machine.revision(),
         });
     }
     let survivor = Survivor::open(from, work.path(), &[])?;
+    save_survivor(&survivor, format, out, progress)
+}
+
+/// Like [`save_directory`], but reads only the store of a member of kvorum. The latest writes may then be missing.
+///
+/// # Errors
+/// The store cannot be used, or a write fails.
+pub fn save_store(
+    from: &Path,
+    scratch: &Path,
+    format: SnapshotFormat,
+    out: &mut dyn Write,
+    progress: Progress<'_>,
+) -> Result<SavedDirectory, Error> {
+    let work = work_dir(scratch)?;
+    let survivor = Survivor::open_store(from, work.path())?;
+    save_survivor(&survivor, format, out, progress)
+}
+
+fn work_dir(scratch: &Path) -> Result<tempfile::TempDir, Error> {
+    tempfile::tempdir_in(scratch)
+        .map_err(|error| ErrorKind::Target.because(format!("cannot write to {}: {error}", scratch.display())))
+}
+
+fn save_survivor(
+    survivor: &Survivor,
+    format: SnapshotFormat,
+    out: &mut dyn Write,
+    progress: Progress<'_>,
+) -> Result<SavedDirectory, Error> {
     Ok(SavedDirectory {
         bytes: save(&survivor.machine, format, out, progress)?,
         in_doubt: survivor.in_doubt,
+        revision: survivor.machine.revision(),
     })
 }
 

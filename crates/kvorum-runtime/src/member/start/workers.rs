@@ -81,11 +81,16 @@ pub(super) fn log_writer(
     Ok(Worker { work, thread })
 }
 
-pub(super) fn log_reader(log: LogReader<LogDisk>, wiring: &Wiring) -> Result<Worker<FetchWork>, StartError> {
+pub(super) fn log_reader(
+    log: LogReader<LogDisk>,
+    applier: &Worker<ApplyWork>,
+    wiring: &Wiring,
+) -> Result<Worker<FetchWork>, StartError> {
+    let applier = applier.work.clone();
     let inbox = wiring.inbox.clone();
     let (work, queue) = mpsc::channel();
     let thread = thread("log-reader", &wiring.ending, move || {
-        run_reader(&log, &queue, &inbox);
+        run_reader(&log, &queue, &inbox, &applier);
         None
     })?;
     Ok(Worker { work, thread })
