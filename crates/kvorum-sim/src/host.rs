@@ -7,7 +7,7 @@ use kvorum_model::{MemberRecord, Revision};
 use kvorum_mvcc::{FEATURE_LEVEL, StateMachine};
 use kvorum_node::Readiness;
 use kvorum_node::peers::{Hello, Links, PROTOCOL};
-use kvorum_node::recovery::{RecoveryError, assemble, assemble_damaged, founding_write};
+use kvorum_node::recovery::{RecoveryError, assemble, assemble_damaged, founding_write, stored_base};
 use kvorum_raft::{Index, MemberId, Micros, Term};
 use kvorum_wal::{SimDisk, VoteCopy, Wal, WalError, Write};
 
@@ -16,6 +16,7 @@ use crate::connections::{Call, Response};
 use crate::damage::Rot;
 use crate::env::{Env, Event, ProcessEvent};
 use crate::filling::SpaceBug;
+use crate::log_rot::open_log;
 use crate::marks::Mark;
 use crate::network::{Frame, HOSTS_APART, HostId};
 use crate::process::{End, LocalClock, OnDisk, Process};
@@ -24,7 +25,7 @@ use crate::storage::machine_options;
 use crate::store::SimStore;
 use crate::volume::Volume;
 
-const LOG_DIR: &str = "/member/log";
+pub(crate) const LOG_DIR: &str = "/member/log";
 /// How long all members run a new version before the feature level rises.
 const UPGRADE_WAIT: Micros = 3_000_000;
 
@@ -102,7 +103,7 @@ fn copied(process: &Process) -> Remains {
     }
 }
 
-fn wal_options() -> kvorum_wal::Options {
+pub(crate) fn wal_options() -> kvorum_wal::Options {
     kvorum_wal::Options {
         batch_bytes_max: 16 << 10,
         recover_bytes_max: 16 << 10,
@@ -334,7 +335,6 @@ impl Host {
         } else {
             env.random.next()
         };
-        let (wal, recovered) = Wal::open(disk.clone(), Path::new(LOG_DIR), wal_options(), &self.identity())?;
         let feature_level = if env.now < self.upgraded_at {
             1
         } else {
@@ -346,6 +346,7 @@ impl Host {
             StateMachine::resume(store, machine_options(feature_level))
         };
         let machine = opened.map_err(|error| RecoveryError::Start(error.to_string()))?;
+        let (wal, recovered) = open_log(env, &disk, &self.identity(), &stored_base(&machine)?)?;
         let (applied, report) = (machine.applied(), &recovered.report);
         env.note(format_args!(
             "{} boots as {boot:016x}: log {}..={} term {} mark {}, applied {}@{}, {report:?}",

@@ -12,7 +12,7 @@
 //! seeds and how to read one that failed.
 //!
 //! Rooms: `world` (phases, judgement), `env` (events, time, weather), `network`, `host` (a machine), `process` (what
-//! a crash ends) with `storage`, `transfer` and `damage`, `clients`, `lessees`
+//! a crash ends) with `storage`, `transfer`, `damage` and `log_rot`, `clients`, `lessees`
 //! (leases), `watchers`, `nemesis` (faults, administration), `profile`
 //! (what a seed draws), `truth` (what must hold between members at all times), `service` (that the cluster serves when it
 //! can), `trials` (that one sick member does not slow it), `incidents` (that clients hardly notice a failure),
@@ -31,6 +31,7 @@ mod filling;
 mod host;
 mod incidents;
 mod lessees;
+mod log_rot;
 mod marks;
 mod memory;
 mod nemesis;

@@ -15,6 +15,7 @@ use crate::damage::Rot;
 use crate::env::{Env, Event, ProcessEvent};
 use crate::marks::Mark;
 use crate::process::Process;
+use crate::trials::Trial;
 
 /// Between two tries to write to a full disk.
 const SPACE_RETRY: Micros = 250_000;
@@ -229,9 +230,11 @@ impl Process {
     pub(crate) fn fetch_done(&mut self, env: &mut Env, id: u64, from: Index, to: Index, bytes_max: usize) {
         self.slow_fetches.remove(&id);
         let entries = self.replica.log.reader().fetch(from, to, bytes_max);
+        if entries.as_ref().is_err_and(WalError::is_damage) && env.has_bug_of(Trial::UnreadableEntry) {
+            return self.push(env, Input::PersistFailed);
+        }
         let entries = entries.unwrap_or_else(|error| {
-            // A snapshot may have taken their place meanwhile. Whether anybody still wants them, the core knows: it
-            // stops if they count.
+            // A snapshot may have taken their place meanwhile. Whether anybody still wants them, the core knows.
             env.note(format_args!(
                 "{}: entries {from} to {to} cannot be read: {error}",
                 self.id

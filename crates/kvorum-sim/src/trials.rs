@@ -9,6 +9,7 @@ use kvorum_raft::{Index, MemberId, Micros};
 
 use crate::env::{Env, Event};
 use crate::host::Host;
+use crate::log_rot::rot_old_entries;
 use crate::marks::Mark;
 use crate::nemesis;
 use crate::profile::Profile;
@@ -34,11 +35,29 @@ pub enum Trial {
     ///
     /// Planted bug: the replica is not told, and leads on.
     DamagedStore,
+    /// Entries that its store has are damaged in its log, and it restarts.
+    ///
+    /// Planted bug: any damage in the log prevents the start.
+    DamagedLog,
+    /// It needs entries that are damaged in the leader's log.
+    ///
+    /// Planted bug: the failed read stops the leader.
+    UnreadableEntry,
 }
 
 impl Trial {
     /// All of them.
-    pub const ALL: &[Trial] = &[Trial::SlowDisk, Trial::SlowTransfer, Trial::DamagedStore];
+    pub const ALL: &[Trial] = &[
+        Trial::SlowDisk,
+        Trial::SlowTransfer,
+        Trial::DamagedStore,
+        Trial::DamagedLog,
+        Trial::UnreadableEntry,
+    ];
+
+    fn rots_a_log(self) -> bool {
+        matches!(self, Trial::DamagedLog | Trial::UnreadableEntry)
+    }
 
     /// Runs the world of this seed.
     pub fn run(self, seed: u64) -> Report {
@@ -73,6 +92,7 @@ impl Trial {
 pub(crate) enum Step {
     CountHealthy,
     FallSick,
+    RotLog,
     CountSick,
     Judge,
 }
@@ -109,6 +129,12 @@ impl Running {
         if self.trial == Trial::SlowDisk {
             env.profile.retain_bytes_max = 1 << 30;
         }
+        // Old entries must stay in the log, and not in memory.
+        if self.trial.rots_a_log() {
+            env.profile.retain_bytes_max = 1 << 30;
+            env.profile.cache_bytes_max = 4 << 10;
+            env.schedule(8 * SECOND, Event::Trial(Step::RotLog));
+        }
         (env.calm, env.trial) = (true, Some(self));
         let steps = [
             (4, Step::CountHealthy),
@@ -144,12 +170,18 @@ pub(crate) fn go_on(env: &mut Env, hosts: &mut BTreeMap<MemberId, Host>, step: S
         Step::FallSick => {
             running.healthy_rate = entries;
             running.installed = env.marks.count(Mark::SnapshotInstalled);
+            if running.trial.rots_a_log() {
+                for process in hosts.values_mut().filter_map(Host::process_mut) {
+                    process.replica.node.keep_log(0);
+                }
+            }
             fall_sick(
                 env,
                 hosts.get_mut(&running.sick).expect("hosts stay"),
                 running.trial,
             );
         }
+        Step::RotLog => rot_log(env, hosts, &running),
         Step::Judge => {
             let verdict = judge(env, hosts, &running, entries);
             env.must(verdict);
@@ -173,7 +205,20 @@ fn fall_sick(env: &mut Env, host: &mut Host, trial: Trial) {
             env.schedule(2 * SECOND, Event::Boot { host: host.id });
         }
         Trial::DamagedStore => host.process_mut().expect("nothing has ended it").find_damage(env),
+        Trial::DamagedLog => {}
+        Trial::UnreadableEntry => host.crash(env, false),
     }
+}
+
+/// Damages entries that were written since the member fell sick, and restarts it.
+fn rot_log(env: &mut Env, hosts: &mut BTreeMap<MemberId, Host>, running: &Running) {
+    let owner = match running.trial {
+        Trial::UnreadableEntry => nemesis::leader(hosts).expect("the majority is healthy"),
+        _ => running.sick,
+    };
+    rot_old_entries(env, &hosts[&owner].process().expect("nothing has ended it").disk);
+    hosts.get_mut(&running.sick).expect("hosts stay").crash(env, true);
+    env.schedule(SECOND / 10, Event::Boot { host: running.sick });
 }
 
 fn judge(env: &Env, hosts: &BTreeMap<MemberId, Host>, running: &Running, rate: u64) -> Result<(), String> {
@@ -192,8 +237,9 @@ fn judge(env: &Env, hosts: &BTreeMap<MemberId, Host>, running: &Running, rate: u
     let applied = hosts[&sick]
         .process()
         .map_or(0, |process| process.machine().applied().1);
+    let needed_snapshots = u64::from(trial != Trial::DamagedLog);
     // The counting began three seconds ago.
-    let has_recovered = installed == 1 && applied > running.entries;
+    let has_recovered = installed == needed_snapshots && applied > running.entries;
     if trial != Trial::SlowDisk && !has_recovered {
         return Err(format!(
             "member {sick} has applied {applied} of {} entries after {installed} snapshots",
