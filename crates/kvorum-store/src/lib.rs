@@ -244,6 +244,12 @@ pub trait View: Clone + Send + Sync + 'static {
             .transpose()
     }
 
+    /// The same picture for a reader that keeps it for long, such as "a full backup". The engine reports that name if the reader keeps it
+    /// from freeing space. The reader must [renew](View::renew) the result as it makes progress.
+    fn held_by(&self, _reader: &str) -> Self {
+        self.clone()
+    }
+
     /// Asks the engine not to end this view for its age yet, because its reader makes progress.
     fn renew(&self) {}
 

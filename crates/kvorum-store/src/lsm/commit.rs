@@ -1,6 +1,7 @@
 //! Changes the set of files: first for readers, and then on the disk.
 //!
-//! One change is under way at a time. If the disk is full, it stays *unsettled*: readers have it, all files of both states are kept, and
+//! One change is under way at a time. If its new files have left no room to list them, it is dropped with those files. If the disk fills
+//! up during the commit, the change stays *unsettled*: readers have it, all files of both states are kept, and
 //! the next worker completes it before its own. So the version file is never more than one change ahead of the manifest.
 
 use std::fs;
@@ -8,12 +9,17 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::fault::Fault;
+use super::host::Bug;
 use super::manifest::Manifest;
 use super::shape::Sealed;
 use super::table::TableFile;
 use super::tables::Placed;
 use super::values::file::ValueFile;
 use super::{Shared, lock, version};
+
+/// A commit needs a block each for the version file, its pointer and the manifest, and at most so much for each file that they list.
+const COMMIT_BASE_BYTES: u64 = 3 * 4096;
+const LISTING_BYTES: u64 = 160;
 
 #[derive(Default)]
 pub(super) struct Edit {
@@ -56,10 +62,25 @@ impl Catalog {
 impl Shared {
     /// Applies an edit. After an error it is either dropped with its new files, or unsettled.
     pub(super) fn commit(&self, edit: Edit) -> Result<(), Fault> {
+        self.host.before_commit(self);
         let mut catalog = lock(&self.catalog);
         self.settle_in(&mut catalog)?;
+        // An unsettled change would keep the last free blocks, and hold up the commits that free space.
+        let new_files = edit.flushed.len() + edit.added.len() + edit.added_values.len();
+        if new_files > 0
+            && self.free_bytes() < self.commit_bytes(new_files)
+            && !self.host.has_bug(Bug::CommitsWithoutRoom)
+        {
+            return Err(Fault::NoSpace("no room is left to list the new files".into()));
+        }
         catalog.unsettled = Some(self.publish(edit, &catalog.durable)?);
         self.settle_in(&mut catalog)
+    }
+
+    /// The free space that the commit of so many new files needs for a moment.
+    fn commit_bytes(&self, new_files: usize) -> u64 {
+        let (tables, values) = lock(&self.structure).files();
+        COMMIT_BASE_BYTES + LISTING_BYTES * (tables.all().len() + values.files().len() + new_files) as u64
     }
 
     /// Completes an unsettled change. Each flush and each merge begins here.

@@ -1,18 +1,17 @@
-//! How the store's threads wake each other, and how the applier waits for them.
+//! How the store's workers wake each other, and how the applier waits for them.
 //!
-//! One thread flushes, one merges, and one collects large values. Each tries a full disk again. Any other failure latches, and ends all.
+//! One worker flushes, one merges, and one collects large values. Each tries a full disk again. Any other failure latches, and ends all.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
-use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::fault::Fault;
-use super::flush::flush_loop;
-use super::merge::merge_loop;
+use super::flush::Flusher;
+use super::merge::Merger;
 use super::merge::schedule::Schedule;
 use super::pace::Debt;
-use super::values::collect::{Turnover, collect_loop};
+use super::values::collect::{Collector, Turnover};
 use super::{SEALED_MAX, Shared, lock};
 
 /// How long a worker waits before it tries a full disk again for the first time.
@@ -68,22 +67,25 @@ impl Control {
     }
 }
 
-/// Starts the threads of a store.
-pub(super) fn start(shared: &Arc<Shared>, workers: &mut Vec<JoinHandle<()>>) -> Result<(), Fault> {
-    shared.note_tables(&shared.tables());
-    for (name, body) in [
-        ("store-flush", flush_loop as fn(&Shared)),
-        ("store-compact", merge_loop),
-        ("store-values", collect_loop),
-    ] {
-        let shared = shared.clone();
-        let worker = thread::Builder::new()
-            .name(name.into())
-            .spawn(move || body(&shared))
-            .map_err(|error| Fault::io("starting a thread of the store", &error))?;
-        workers.push(worker);
+/// One kind of background work. Its [host](super::host) gives it a turn whenever one is due.
+pub(super) trait Worker: Send {
+    /// The time until its next turn, unless `control` changes before. `Duration::MAX` if it has nothing to do.
+    fn due_in(&self, control: &Control, now: Instant) -> Duration;
+
+    fn turn(&mut self);
+
+    fn has_low_priority(&self) -> bool {
+        false
     }
-    Ok(())
+}
+
+/// The workers of a store, with the names of their threads.
+pub(super) fn workers(shared: &Arc<Shared>) -> [(&'static str, Box<dyn Worker>); 3] {
+    [
+        ("store-flush", Box::new(Flusher::new(shared.clone()))),
+        ("store-compact", Box::new(Merger::new(shared.clone()))),
+        ("store-values", Box::new(Collector::new(shared.clone()))),
+    ]
 }
 
 impl Shared {
@@ -103,14 +105,17 @@ impl Shared {
         })
     }
 
-    /// Sleeps until a condition holds, or for `timeout`. Returns false if the store has closed or failed.
-    pub(super) fn sleep_until(&self, timeout: Duration, holds: impl Fn(&Control) -> bool) -> bool {
-        let is_running = |control: &Control| control.latched.is_none() && self.goes_on().is_ok();
-        let must_wait = |control: &mut Control| is_running(control) && !holds(control);
-        let woken = self
-            .changed
-            .wait_timeout_while(lock(&self.control), timeout, must_wait);
-        is_running(&woken.unwrap_or_else(PoisonError::into_inner).0)
+    /// Sleeps until `due_in` returns zero. Returns false if the store has closed or failed.
+    pub(super) fn sleep_until_due(&self, due_in: impl Fn(&Control, Instant) -> Duration) -> bool {
+        let mut control = lock(&self.control);
+        while control.latched.is_none() && self.goes_on().is_ok() {
+            let timeout = due_in(&control, self.host.now());
+            if timeout.is_zero() {
+                return true;
+            }
+            control = self.host.wait(self, control, timeout);
+        }
+        false
     }
 
     pub(super) fn latch(&self, fault: &Fault) {
@@ -118,9 +123,9 @@ impl Shared {
         self.announce(|control| _ = control.latched.get_or_insert_with(|| fault.clone()));
     }
 
-    /// Latches a fault unless it is a full disk or the closing of the store, and returns it.
+    /// Latches a fault unless it is a lack of space or the closing of the store, and returns it.
     pub(super) fn latch_if_lasting(&self, fault: Fault) -> Fault {
-        if !matches!(fault, Fault::NoSpace(_) | Fault::Stopped) {
+        if !matches!(fault, Fault::NoSpace(_) | Fault::Held | Fault::Stopped) {
             self.latch(&fault);
         }
         fault
@@ -189,7 +194,7 @@ impl Shared {
             if lacks_space(&control) {
                 return Err(Fault::NoSpace("the store's disk is full".into()));
             }
-            control = self.changed.wait(control).unwrap_or_else(PoisonError::into_inner);
+            control = self.host.wait(self, control, Duration::MAX);
         }
     }
 }

@@ -16,6 +16,8 @@ use crate::StoreError;
 pub(super) enum Fault {
     /// The disk is full (or the quota is). Nothing was lost: free space and retry.
     NoSpace(String),
+    /// A copy was put off: a long view holds the original, and the disk cannot spare the room for both.
+    Held,
     /// The files do not hold what a healthy store must hold. Rebuild from the peers.
     Corrupt(String),
     /// The operating system refused a read or a write.
@@ -66,6 +68,7 @@ impl std::fmt::Display for Fault {
             Self::NoSpace(text) => write!(f, "no space left: {text}"),
             Self::Corrupt(text) => write!(f, "the store is damaged: {text}"),
             Self::Io(text) | Self::Invalid(text) => f.write_str(text),
+            Self::Held => f.write_str("no space to copy files that a snapshot or a long read holds"),
             Self::Expired => f.write_str("the view was open for too long; take a new one"),
             Self::Stopped => f.write_str("the store is closed"),
         }
@@ -105,7 +108,7 @@ fn panic_text(panic: &(dyn Any + Send)) -> &str {
 impl From<Fault> for StoreError {
     fn from(fault: Fault) -> Self {
         match fault {
-            Fault::NoSpace(_) => Self::NoSpace,
+            Fault::NoSpace(_) | Fault::Held => Self::NoSpace,
             Fault::Corrupt(text) => Self::Corrupt(text),
             Fault::Io(text) | Fault::Invalid(text) => Self::Io(text),
             Fault::Expired => Self::ViewExpired,

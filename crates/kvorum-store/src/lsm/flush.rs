@@ -1,10 +1,11 @@
 //! Seals memtables, and writes them to tables: oldest first, one at a time, each in one commit.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use super::commit::Edit;
-use super::control::retry_after;
+use super::control::{Control, Worker, retry_after};
 use super::fault::{Fault, caught};
 use super::shape::Sealed;
 use super::tables::Zone;
@@ -14,13 +15,39 @@ use super::{Shared, Writer, lock};
 /// A compaction waits for its flush at most as long as a memtable takes to fill at this rate: four seconds by default.
 const EARLY_FLUSH_BYTES_PER_MS: u64 = 4 << 10;
 
-pub(super) fn flush_loop(shared: &Shared) {
-    while shared.sleep_until(Duration::MAX, |control| control.unflushed > 0) {
+pub(super) struct Flusher {
+    shared: Arc<Shared>,
+    /// When a full disk is tried again.
+    retry_at: Instant,
+}
+
+impl Flusher {
+    pub fn new(shared: Arc<Shared>) -> Flusher {
+        Flusher {
+            retry_at: shared.host.now(),
+            shared,
+        }
+    }
+}
+
+impl Worker for Flusher {
+    fn due_in(&self, control: &Control, now: Instant) -> Duration {
+        if control.unflushed == 0 {
+            Duration::MAX
+        } else if control.no_space {
+            self.retry_at.saturating_duration_since(now)
+        } else {
+            Duration::ZERO
+        }
+    }
+
+    fn turn(&mut self) {
+        let shared = &self.shared;
         match caught("flushing", || shared.flush_oldest()) {
             Ok(()) => lock(&shared.control).no_space = false,
             Err(Fault::NoSpace(_)) => {
                 shared.announce(|control| control.no_space = control.unflushed > 0);
-                shared.sleep_until(retry_after(), |control| !control.no_space);
+                self.retry_at = shared.host.now() + retry_after();
             }
             Err(fault) => shared.latch(&fault),
         }
@@ -39,7 +66,7 @@ impl Shared {
             notice: writer.notice,
         });
         writer.seal_bytes = self.options.seal_bytes(writer.mark);
-        writer.sealed_at = Instant::now();
+        writer.sealed_at = self.host.now();
         self.published.reshape(structure.shape());
         self.announce(|control| control.unflushed += 1);
     }
@@ -71,7 +98,7 @@ impl Shared {
         let patience = Duration::from_millis(self.options.memtable_bytes / EARLY_FLUSH_BYTES_PER_MS);
         if writer.active.size() == 0 {
             self.wake_merges(|control| control.schedule.durable = writer.notice);
-        } else if is_urgent || writer.sealed_at.elapsed() >= patience {
+        } else if is_urgent || self.host.now() - writer.sealed_at >= patience {
             self.rotate(writer);
         }
     }

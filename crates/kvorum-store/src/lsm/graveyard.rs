@@ -5,8 +5,8 @@
 //! a thread does it. Once it is closed everybody frees for themselves, so that nothing is left when the last
 //! view has ended.
 
+use std::sync::Mutex;
 use std::sync::mpsc::{self, Sender};
-use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 
 use super::fault::Fault;
@@ -16,13 +16,14 @@ use super::pace::step_back;
 /// Something whose drop takes long.
 type Heavy = Box<dyn Send>;
 
+#[derive(Default)]
 pub(super) struct Graveyard {
     open: Mutex<Option<Sender<Heavy>>>,
 }
 
 impl Graveyard {
     /// Starts the thread; it ends after [`close`](Self::close).
-    pub(super) fn start() -> Result<(Arc<Self>, JoinHandle<()>), Fault> {
+    pub(super) fn open(&self) -> Result<JoinHandle<()>, Fault> {
         let (sender, receiver) = mpsc::channel::<Heavy>();
         let thread = thread::Builder::new()
             .name("store-free".into())
@@ -31,12 +32,8 @@ impl Graveyard {
                 receiver.into_iter().for_each(drop);
             })
             .map_err(|error| Fault::io("starting a thread of the store", &error))?;
-        Ok((
-            Arc::new(Self {
-                open: Mutex::new(Some(sender)),
-            }),
-            thread,
-        ))
+        *lock(&self.open) = Some(sender);
+        Ok(thread)
     }
 
     /// Frees it, now or soon.

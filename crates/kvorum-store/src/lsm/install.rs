@@ -6,8 +6,10 @@
 
 use std::fs;
 use std::path::Path;
+use std::sync::Arc;
 
 use super::fault::Fault;
+use super::host::System;
 use super::layout::{self, Current, Generation, InstallRecord};
 use super::open::Opened;
 use super::{LsmStore, Options, manifest};
@@ -55,7 +57,7 @@ pub(super) fn fresh_generation(dir: &Path, options: Options, number: u64) -> Res
         .and_then(|()| layout::sync_dir(home.dir()))
         .map_err(|error| Fault::io(format_args!("making {}", home.path().display()), &error))?;
     let opened = Opened::create(&home, options.cache_bytes)?;
-    LsmStore::start(home, options, opened)
+    LsmStore::start(Arc::new(System), home, options, opened)
 }
 
 /// A snapshot on its way into the store's place.

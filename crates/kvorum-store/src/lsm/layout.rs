@@ -132,15 +132,20 @@ pub(super) fn u64_at(bytes: &[u8], at: usize) -> u64 {
 /// Replaces a file so that after a crash it holds the old contents or the new ones, whole, and after this
 /// returned the new ones.
 pub(super) fn replace_durably(path: &Path, bytes: &[u8]) -> Result<(), Fault> {
+    let temporary = path.with_extension("tmp");
     let attempt = || -> io::Result<()> {
-        let temporary = path.with_extension("tmp");
         let mut file = File::create(&temporary)?;
         file.write_all(bytes)?;
         file.sync_all()?;
         fs::rename(&temporary, path)?;
         sync_dir(path.parent().expect("every file of a store is in its directory"))
     };
-    attempt().map_err(|error| Fault::io(format_args!("replacing {}", path.display()), &error))
+    let result = attempt().map_err(|error| Fault::io(format_args!("replacing {}", path.display()), &error));
+    if let Err(Fault::NoSpace(_)) = result {
+        // The part that was written has taken the last free blocks. If it stays, the next attempt replaces it.
+        let _ = fs::remove_file(&temporary);
+    }
+    result
 }
 
 /// Makes the names in a directory durable.

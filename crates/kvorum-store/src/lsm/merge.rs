@@ -1,4 +1,4 @@
-//! The thread that keeps the tables few and free of garbage.
+//! The worker that keeps the tables few and free of garbage.
 //!
 //! It works in *steps*. Each step is small, reserves its space first, and ends with a commit ([`job`]). [`plan`] chooses its tables:
 //!
@@ -18,13 +18,15 @@ mod survey;
 pub(super) mod tiers;
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use self::job::Job;
 pub(super) use self::plan::is_minor_compaction;
 use self::runs::Merge;
-use super::control::{Control, retry_after};
+use super::control::{Control, Worker, retry_after};
 use super::fault::{Fault, caught};
+use super::host::Bug;
 use super::space::Pressure;
 use super::{Shared, lock};
 
@@ -33,53 +35,20 @@ const BACKOFF_MAX: Duration = Duration::from_secs(32);
 /// While the debt is pressing, merges get so many steps for each step against garbage.
 const PRESSING_STEPS: usize = 8;
 
-pub(super) fn merge_loop(shared: &Shared) {
-    let mut merger = Merger::new(shared);
-    let mut backoff = retry_after();
-    let mut is_running = true;
-    while is_running {
-        let notices = |control: &Control| (control.schedule.durable.number, control.schedule.awaited);
-        let known = {
-            let mut control = lock(&shared.control);
-            (control.merge, control.is_merge_idle) = (false, false);
-            notices(&control)
-        };
-        is_running = match caught("merging tables", || merger.round()) {
-            Ok(has_worked) => {
-                backoff = retry_after();
-                let pause = if has_worked {
-                    Duration::ZERO
-                } else {
-                    merger.time_to_survey()
-                };
-                shared.announce(|control| {
-                    control.is_merge_failing = false;
-                    control.is_merge_idle = !pause.is_zero() && !control.merge;
-                });
-                shared.sleep_until(pause, |control| control.merge)
-            }
-            Err(Fault::NoSpace(why)) => {
-                shared.note_failed_merge(&why, backoff);
-                shared.announce(|control| control.is_merge_failing = true);
-                // A compaction may free space, so it ends the pause.
-                let has_news = |control: &Control| {
-                    notices(control) != known || control.rewrite_ended < control.rewrite_wanted
-                };
-                let pause = backoff;
-                backoff = (2 * backoff).min(BACKOFF_MAX);
-                shared.sleep_until(pause, has_news)
-            }
-            Err(Fault::Stopped) => false,
-            Err(fault) => {
-                shared.latch(&fault);
-                false
-            }
-        };
-    }
+/// The numbers of the last durable notice, and of the last awaited one.
+type Notices = [u64; 2];
+
+fn notices(control: &Control) -> Notices {
+    [control.schedule.durable.number, control.schedule.awaited]
 }
 
-struct Merger<'a> {
-    shared: &'a Shared,
+pub(super) struct Merger {
+    shared: Arc<Shared>,
+    /// When the next round is due even without news.
+    resume_at: Option<Instant>,
+    /// Set if the last round found no space: the notices with which it began.
+    failed_with: Option<Notices>,
+    backoff: Duration,
     merges: Vec<Merge>,
     /// The compaction up to which changes were counted as suspects.
     counted: u64,
@@ -88,13 +57,66 @@ struct Merger<'a> {
     hiding_entries: u64,
 }
 
-impl Merger<'_> {
-    fn new(shared: &Shared) -> Merger<'_> {
+impl Worker for Merger {
+    fn due_in(&self, control: &Control, now: Instant) -> Duration {
+        let has_news = match self.failed_with {
+            // A compaction may free space, so it ends the pause. A flush does not.
+            Some(known) => notices(control) != known || control.rewrite_ended < control.rewrite_wanted,
+            None => control.merge,
+        };
+        if has_news {
+            return Duration::ZERO;
+        }
+        self.resume_at
+            .map_or(Duration::MAX, |at| at.saturating_duration_since(now))
+    }
+
+    fn turn(&mut self) {
+        // The state is noted before the round, so that all that arrives during the round counts as news.
+        let known = {
+            let mut control = lock(&self.shared.control);
+            (control.merge, control.is_merge_idle) = (false, false);
+            notices(&control)
+        };
+        let result = caught("merging tables", || self.round());
+
+        // Only a full disk lengthens the pause. The end of a view wakes nobody, so held files are polled.
+        let backoff = std::mem::replace(&mut self.backoff, retry_after());
+        self.failed_with = None;
+        let pause = match &result {
+            Ok(true) => Duration::ZERO,
+            Ok(false) => self.time_to_survey(),
+            Err(Fault::Held) => retry_after(),
+            Err(Fault::NoSpace(why)) => {
+                self.shared.note_failed_merge(why, backoff);
+                self.failed_with = Some(known);
+                self.backoff = (2 * backoff).min(BACKOFF_MAX);
+                backoff
+            }
+            Err(Fault::Stopped) => return,
+            Err(fault) => return self.shared.latch(fault),
+        };
+        self.resume_at = self.shared.host.now().checked_add(pause);
+
+        // A delayed applier goes on at once if the merges fail, because its delay cannot help them.
+        self.shared.announce(|control| {
+            control.is_merge_failing = result.is_err();
+            control.is_merge_idle = result.is_ok() && !pause.is_zero() && !control.merge;
+        });
+    }
+}
+
+impl Merger {
+    pub fn new(shared: Arc<Shared>) -> Merger {
+        let now = shared.host.now();
         Merger {
             shared,
+            resume_at: Some(now),
+            failed_with: None,
+            backoff: retry_after(),
             merges: Vec::new(),
             counted: 0,
-            surveyed_at: Instant::now(),
+            surveyed_at: now,
             hiding_entries: 0,
         }
     }
@@ -111,10 +133,12 @@ impl Merger<'_> {
             Self::survey_if_due,
             Self::merge_if_due,
             Self::join_if_due,
+            Self::reindex_if_due,
         ] {
             match work(self) {
                 Ok(was_due) => has_worked |= was_due,
                 Err(fault @ Fault::NoSpace(_)) => failure = Some(fault),
+                Err(Fault::Held) => failure = failure.or(Some(Fault::Held)),
                 Err(fault) => return Err(fault),
             }
         }
@@ -152,6 +176,14 @@ impl Merger<'_> {
 
     fn join_if_due(&mut self) -> Result<bool, Fault> {
         let job = plan::join(&self.shared.tables(), self.shared.table_bytes());
+        self.step(&mut job.into_iter().collect())
+    }
+
+    fn reindex_if_due(&mut self) -> Result<bool, Fault> {
+        if self.shared.host.has_bug(Bug::SmallBlocksForLongKeys) {
+            return Ok(false);
+        }
+        let job = plan::reindex(&self.shared.tables());
         self.step(&mut job.into_iter().collect())
     }
 
@@ -209,7 +241,7 @@ impl Merger<'_> {
 /// For work that can wait: a full disk counts as nothing done.
 fn unless_full(result: Result<bool, Fault>) -> Result<bool, Fault> {
     match result {
-        Err(Fault::NoSpace(_)) => Ok(false),
+        Err(Fault::NoSpace(_) | Fault::Held) => Ok(false),
         result => result,
     }
 }

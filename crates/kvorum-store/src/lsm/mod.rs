@@ -2,7 +2,8 @@
 //!
 //! A batch goes to a [`memtable`], which [`flush`] writes to [`table`] files, and its large [`values`] to files of their own. [`tables`]
 //! orders the tables, and [`merge`] keeps them few and free of garbage, at the [`pace`] of the writes and within the free [`space`]. Each
-//! change is a [`commit`] of a [`version`] and a [`manifest`], in the directory that [`layout`] describes. Readers hold a [`view`].
+//! change is a [`commit`] of a [`version`] and a [`manifest`], in the directory that [`layout`] describes. Readers hold a [`view`],
+//! and [`holds`] tracks the long ones. Threads, the clock and the free space come from the [`host`].
 //! `docs/design/store-format.md` has the files byte by byte and every rule with its reason.
 //!
 //! Invariants:
@@ -29,6 +30,8 @@ mod fault;
 mod fault_points;
 mod flush;
 mod graveyard;
+mod holds;
+mod host;
 mod install;
 mod layout;
 mod manifest;
@@ -65,6 +68,9 @@ use self::commit::Catalog;
 use self::control::Control;
 use self::fault::Fault;
 use self::graveyard::Graveyard;
+pub use self::holds::Holder;
+use self::holds::NamedViews;
+use self::host::{Bug, Host, System};
 pub use self::install::Installer;
 pub use self::layout::InstallRecord;
 use self::layout::{Current, Generation};
@@ -173,11 +179,13 @@ pub struct LsmStore {
 /// Locks are taken in this order: `writer`, `collecting`, `catalog`, `structure`, the published state's, `control`.
 struct Shared {
     options: Options,
+    host: Arc<dyn Host>,
     /// The applier's: the memtable that takes writes.
     writer: Mutex<Writer>,
     /// Which memtables there are. Held while it changes and until the change is published.
     structure: Mutex<Structure>,
     published: Published,
+    named_views: Arc<NamedViews>,
     /// Held during a commit.
     catalog: Mutex<Catalog>,
     control: Mutex<Control>,
@@ -239,6 +247,10 @@ impl LsmStore {
     ///
     /// Any doubt about the files is [`StoreError::Corrupt`], found before anything is changed.
     pub fn open(dir: &Path, options: Options) -> Result<Self, StoreError> {
+        Self::open_on(Arc::new(System), dir, options)
+    }
+
+    fn open_on(host: Arc<dyn Host>, dir: &Path, options: Options) -> Result<Self, StoreError> {
         let Some(current) = Current::read(dir)? else {
             let why = match layout::generations(dir) {
                 Ok(found) if !found.is_empty() => Fault::Corrupt("data without a CURRENT".into()),
@@ -248,7 +260,7 @@ impl LsmStore {
         };
         let home = Generation::claim(dir, current.generation)?;
         let opened = Opened::recover(&home, options.cache_bytes)?;
-        let store = Self::start(home, options, opened)?;
+        let store = Self::start(host, home, options, opened)?;
         layout::remove_leftovers(dir, Some(current.generation))?;
         Ok(store)
     }
@@ -258,8 +270,13 @@ impl LsmStore {
         Ok(Current::read(dir)?.is_some())
     }
 
-    /// Starts the threads on the files of a generation.
-    fn start(home: Arc<Generation>, options: Options, opened: Opened) -> Result<Self, Fault> {
+    /// Starts the workers on the files of a generation.
+    fn start(
+        host: Arc<dyn Host>,
+        home: Arc<Generation>,
+        options: Options,
+        opened: Opened,
+    ) -> Result<Self, Fault> {
         let Opened {
             table_dir,
             tables,
@@ -287,16 +304,25 @@ impl LsmStore {
             values,
             HotValues::new(table_dir.cache.clone()),
         );
-        let (graveyard, freer) = Graveyard::start()?;
+        let graveyard = Arc::<Graveyard>::default();
+        let named_views = Arc::new(NamedViews::new(host.clone()));
         let shared = Arc::new(Shared {
-            published: Published::new(number, structure.shape(), home.clone(), graveyard.clone()),
+            published: Published::new(
+                number,
+                structure.shape(),
+                home.clone(),
+                graveyard.clone(),
+                named_views.clone(),
+                host.clone(),
+            ),
+            named_views,
             graveyard,
             writer: Mutex::new(Writer {
                 active,
                 number,
                 notice: Notice::default(),
                 is_compaction_minor: false,
-                sealed_at: Instant::now(),
+                sealed_at: host.now(),
                 unthrottled_bytes: 0,
                 mark: found.mark,
                 seal_bytes: options.seal_bytes(found.mark),
@@ -316,13 +342,15 @@ impl LsmStore {
             space: Space::default(),
             catalog: Mutex::new(Catalog::new(stated, found)),
             options,
+            host,
             home,
         });
         let mut store = Self {
             shared,
-            workers: vec![freer],
+            workers: Vec::new(),
         };
-        control::start(&store.shared, &mut store.workers)?;
+        store.shared.note_tables(&store.shared.tables());
+        store.shared.host.start(&store.shared, &mut store.workers)?;
         Ok(store)
     }
 
@@ -380,6 +408,7 @@ impl Shared {
             table_bytes: self.table_bytes(),
             is_compressed: self.options.compress,
             filters_history: self.allows_rollback(),
+            scales_with_keys: !self.host.has_bug(Bug::SmallBlocksForLongKeys),
         };
         TableWriter::new(&self.table_dir, format)
     }
@@ -494,6 +523,7 @@ impl Store for LsmStore {
         let shared = &*self.shared;
         shared.check()?;
         shared.published.end_old(shared.options.view_age_max);
+        shared.end_stalled_views();
         let mut writer = lock(&shared.writer);
         shared.throttle(std::mem::take(&mut writer.unthrottled_bytes));
         if writer.active.size() >= writer.seal_bytes {

@@ -3,7 +3,6 @@
 //! A merge at full speed takes a core and much of the disk, and every write feels that. So it rests between its pieces while writes
 //! arrive. The rests shorten as its debt grows. Writes are delayed only when merges without rests fall behind too, and never stopped.
 
-use std::thread;
 use std::time::{Duration, Instant};
 
 use lsm_tree::{InternalValue, SeqNo};
@@ -78,15 +77,23 @@ impl Shared {
         if !is_free(&control) {
             let delay = control.debt.write_delay(bytes, self.options.memtable_bytes);
             drop(control);
-            self.as_backpressure(|| self.sleep_until(delay, is_free));
+            let until = self.host.now() + delay;
+            let due_in = |control: &Control, now| {
+                if is_free(control) {
+                    Duration::ZERO
+                } else {
+                    until.saturating_duration_since(now)
+                }
+            };
+            self.as_backpressure(|| self.sleep_until_due(due_in));
         }
     }
 
     /// Counts the time of a wait of the applier.
     pub(super) fn as_backpressure<T>(&self, wait: impl FnOnce() -> T) -> T {
-        let began = Instant::now();
+        let began = self.host.now();
         let result = wait();
-        lock(&self.control).backpressure += began.elapsed();
+        lock(&self.control).backpressure += self.host.now() - began;
         result
     }
 
@@ -112,7 +119,7 @@ impl Pacer<'_> {
         Pacer {
             shared,
             bytes: 0,
-            rested_at: Instant::now(),
+            rested_at: shared.host.now(),
             batch: shared.published.number(),
         }
     }
@@ -124,14 +131,14 @@ impl Pacer<'_> {
             return Ok(());
         }
         self.bytes = 0;
-        let worked = self.rested_at.elapsed();
+        let worked = self.shared.host.now() - self.rested_at;
         if worked >= WORK_MIN {
             let before = std::mem::replace(&mut self.batch, self.shared.published.number());
             if before != self.batch && self.shared.is_leisurely() {
-                thread::sleep(self.shared.debt().rest(worked));
+                self.shared.host.sleep(self.shared.debt().rest(worked));
             }
             self.shared.home.anchor.check()?;
-            self.rested_at = Instant::now();
+            self.rested_at = self.shared.host.now();
         }
         self.shared.goes_on()
     }

@@ -7,8 +7,9 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::thread;
 use std::time::Duration;
+
+use super::host::Host;
 
 /// What is freed between two pauses.
 const PIECE_BYTES: u64 = 2 << 20;
@@ -17,15 +18,17 @@ const PAUSE: Duration = Duration::from_millis(4);
 const PATIENCE: Duration = Duration::from_millis(500);
 
 /// Removes the files of one merge, or of one collection of values.
-pub(super) struct Removal<F> {
+pub(super) struct Removal<'a, F> {
+    host: &'a dyn Host,
     is_time: F,
     patience: Duration,
 }
 
-impl<F: Fn() -> bool> Removal<F> {
+impl<'a, F: Fn() -> bool> Removal<'a, F> {
     /// It is slow only for as long as there `is_time`.
-    pub(super) fn new(is_time: F) -> Self {
+    pub(super) fn new(host: &'a dyn Host, is_time: F) -> Self {
         Removal {
+            host,
             is_time,
             patience: PATIENCE,
         }
@@ -55,7 +58,7 @@ impl<F: Fn() -> bool> Removal<F> {
             } else {
                 break;
             }
-            thread::sleep(PAUSE);
+            self.host.sleep(PAUSE);
         }
         Ok(())
     }
@@ -70,6 +73,7 @@ mod tests {
     use tempfile::NamedTempFile;
 
     use super::*;
+    use crate::lsm::host::System;
 
     const BYTES: u64 = 2 * PIECE_BYTES + 5;
 
@@ -84,7 +88,7 @@ mod tests {
             seen.borrow_mut().push(reader.metadata().unwrap().len());
             seen.borrow().len() <= pieces_max
         };
-        Removal::new(look).remove(&path, holder);
+        Removal::new(&System, look).remove(&path, holder);
         assert!(!path.exists());
         look();
         seen.into_inner()

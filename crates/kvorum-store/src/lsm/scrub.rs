@@ -133,7 +133,7 @@ impl Shared {
         let swept = flushed.and_then(|()| self.rewrite_tables());
         match swept.and_then(|()| self.collect(Goal::Replace(id), &mut Duration::default())) {
             // The next round of the scrub tries again.
-            Err(Fault::NoSpace(_)) => self.read_live_values(id),
+            Err(Fault::NoSpace(_) | Fault::Held) => self.read_live_values(id),
             result => result.map(drop),
         }
     }

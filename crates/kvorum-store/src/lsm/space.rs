@@ -1,10 +1,13 @@
 //! The space that the store takes and needs, and the space that its merges may use.
 
 use std::fs;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::fault::Fault;
+use super::holds::FileId;
+use super::host::Bug;
 use super::tables::Tables;
 use super::values::Values;
 use super::{LsmStore, Shared, Writer, lock};
@@ -15,6 +18,13 @@ const STEP_TABLES: u64 = 24;
 const MARGIN_PART: u64 = 8;
 /// Space is tight if the store can grow by less than this part of its size.
 const TIGHT_PART: u64 = 4;
+/// A copy of held files must leave so many times the reserve free. With only the reserve left, it would stop the writes.
+const HELD_COPY_RESERVES: u64 = 2;
+/// A step into the reserve waits while short views keep replaced files of more than this part of it: one in so many.
+const RETURNING_PART: u64 = 8;
+const RETURNING_POLL: Duration = Duration::from_millis(20);
+/// The holders are reported for so long after a copy was put off.
+const PUT_OFF_REPORTED: Duration = Duration::from_secs(30);
 
 /// The bytes of the store's present state.
 #[derive(Clone, Copy, Debug, Default)]
@@ -67,7 +77,13 @@ pub(super) enum Pressure {
 pub(super) struct Space {
     is_tight: AtomicBool,
     is_short: AtomicBool,
+    /// The sum of the [`Reservation`]s.
     reserved_bytes: AtomicU64,
+    /// What the member keeps free for deletions.
+    member_reserve_bytes: AtomicU64,
+    is_near_reserve: AtomicBool,
+    /// When a copy of held files was last put off.
+    put_off_at: Mutex<Option<Instant>>,
 }
 
 /// Free space that no other merge of this store counts on.
@@ -155,20 +171,38 @@ impl LsmStore {
         writer.notice.number
     }
 
-    /// The bytes of all tables and value files on the disk, also of unfinished ones, and of replaced ones that a view still holds.
+    /// The bytes of the tables and value files on the disk, also of unfinished ones, and of replaced ones that are about to be removed.
+    /// Replaced files that a long view holds do not count, because nobody knows when their space comes back.
     pub fn bytes_in_directory(&self) -> u64 {
         let dirs = [self.shared.home.tables(), self.shared.home.values()];
         // Workers remove files meanwhile.
         let files = dirs.iter().flat_map(fs::read_dir).flatten().flatten();
-        files
+        let bytes: u64 = files
             .flat_map(|file| file.metadata())
             .map(|file| file.len())
-            .sum()
+            .sum();
+        if self.shared.host.has_bug(Bug::CountsHeldFilesAsFree) {
+            return bytes;
+        }
+        bytes.saturating_sub(self.shared.held_bytes())
+    }
+
+    /// Tells the store how much free space the member keeps for deletions. Merges may borrow it, but not to copy files that a long view holds.
+    pub fn note_reserve(&self, bytes: u64) {
+        self.shared
+            .space
+            .member_reserve_bytes
+            .store(bytes, Ordering::Relaxed);
     }
 
     /// Tells the store how far it can grow beyond its [`Footprint`]: on its disk, and below its quota. With little room it tolerates
     /// less garbage, and so writes more.
     pub fn note_room(&self, free_bytes: u64, bytes_below_quota: u64) {
+        let is_near_reserve = free_bytes / HELD_COPY_RESERVES < self.shared.member_reserve_bytes();
+        self.shared
+            .space
+            .is_near_reserve
+            .store(is_near_reserve, Ordering::Relaxed);
         let is_tight = free_bytes.min(bytes_below_quota) < self.footprint().total / TIGHT_PART;
         let was_tight = self.shared.space.is_tight.swap(is_tight, Ordering::Relaxed);
         if is_tight && !was_tight {
@@ -227,9 +261,46 @@ impl Shared {
         (STEP_TABLES * self.table_bytes()).min(self.free_bytes() / 2)
     }
 
-    /// Fails unless the disk has room for new files of this size, beside those of other merges.
-    pub(super) fn reserve(&self, bytes: u64) -> Result<Reservation<'_>, Fault> {
+    fn member_reserve_bytes(&self) -> u64 {
+        self.space.member_reserve_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Whether the disk has so little room that an operator should know who holds files.
+    pub(super) fn are_holds_costly(&self) -> bool {
+        let has_put_off =
+            lock(&self.space.put_off_at).is_some_and(|at| self.host.now() - at < PUT_OFF_REPORTED);
+        has_put_off || self.is_short() || self.space.is_near_reserve.load(Ordering::Relaxed)
+    }
+
+    /// Fails if a copy of `bytes` would take space that the member needs, and not give it back.
+    fn protect_reserve(&self, bytes: u64, originals: &[FileId]) -> Result<(), Fault> {
+        let reserve = self.member_reserve_bytes();
+        let left = || {
+            let others = self.space.reserved_bytes.load(Ordering::Relaxed);
+            self.free_bytes().saturating_sub(others + bytes)
+        };
+        if bytes == 0 || left() / HELD_COPY_RESERVES >= reserve || self.host.has_bug(Bug::CopiesHeldFiles) {
+            return Ok(());
+        }
+
+        // Any read may turn out to be long. So the reserve is lent again only when the earlier steps have paid it back.
+        while self.returning_bytes() > reserve / RETURNING_PART && left() < reserve {
+            self.goes_on()?;
+            self.host.sleep(RETURNING_POLL);
+        }
+
+        let held = self.held_files();
+        if originals.iter().any(|file| held.contains(file)) {
+            *lock(&self.space.put_off_at) = Some(self.host.now());
+            return Err(Fault::Held);
+        }
+        Ok(())
+    }
+
+    /// Fails unless the disk has room for new files of this size, beside those of other merges. They will replace `originals`.
+    pub(super) fn reserve(&self, bytes: u64, originals: &[FileId]) -> Result<Reservation<'_>, Fault> {
         let bytes = bytes + bytes / MARGIN_PART;
+        self.protect_reserve(bytes, originals)?;
         let others = self.space.reserved_bytes.fetch_add(bytes, Ordering::Relaxed);
         let reservation = Reservation {
             space: &self.space,
@@ -243,12 +314,8 @@ impl Shared {
         }
     }
 
-    /// A file system that does not tell its size counts as empty.
-    fn free_bytes(&self) -> u64 {
-        let disk = rustix::fs::statvfs(self.home.path())
-            .ok()
-            .filter(|disk| disk.f_blocks > 0);
-        disk.map_or(u64::MAX, |disk| disk.f_bavail.saturating_mul(disk.f_frsize))
+    pub(super) fn free_bytes(&self) -> u64 {
+        self.host.free_bytes(self.home.path())
     }
 
     pub(super) fn note_failed_merge(&self, why: &str, retry_in: Duration) {

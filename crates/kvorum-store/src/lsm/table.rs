@@ -18,6 +18,8 @@ use crate::history::revision_of;
 
 /// What an entry takes in a block beside its key and value, roughly.
 const ENTRY_OVERHEAD_BYTES: u64 = 8;
+/// A top index is oversized above this part of the entries: one in so many bytes. The [`writer`] stays far below it.
+const TOP_INDEX_PART: u64 = 64;
 
 /// The size of some entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -151,6 +153,23 @@ impl TableFile {
                 ..all.volume
             })
         })
+    }
+
+    /// The size of the part of its index that is always in memory.
+    pub fn top_index_bytes(&self) -> u64 {
+        self.table.regions.tli.size().into()
+    }
+
+    /// Whether a copy would need far less memory. Releases before 0.6.0 wrote such tables if the keys were long.
+    pub fn has_oversized_top_index(&self) -> bool {
+        let unavoidable = self.last_key().len() as u64 + u64::from(writer::BLOCK_BYTES);
+        let is_oversized =
+            |all: &Summary| self.top_index_bytes() > unavoidable + all.volume.raw_bytes / TOP_INDEX_PART;
+        self.summary.get().is_some_and(is_oversized)
+    }
+
+    pub fn is_kept(&self) -> bool {
+        !self.table.is_deleted.load(Ordering::Acquire)
     }
 
     /// Unless the file is kept, its last holder removes it.

@@ -8,6 +8,8 @@
 //! [`Options::view_age_max`](super::Options::view_age_max) it is ended: what it held is let go, and its next
 //! read gets an error. A view that was [renewed](View::renew) meanwhile gets that time again. The store never lets go of anything under a view that it has not ended. What the last
 //! holder of a superseded state lets go is freed by the [`Graveyard`].
+//!
+//! A reader that names itself gets a state of its own, which [`NamedViews`] tracks and can end without harm to other readers.
 
 use std::collections::VecDeque;
 use std::ops::{Bound, RangeInclusive};
@@ -21,6 +23,8 @@ use lsm_tree::{SeqNo, ValueType};
 use super::MARK_KEY;
 use super::fault::{Fault, reading};
 use super::graveyard::Graveyard;
+use super::holds::NamedViews;
+use super::host::Host;
 use super::layout::Generation;
 use super::shape::{ALL_REVISIONS, Entries, Shape};
 use super::values::Pointer;
@@ -34,12 +38,30 @@ pub(super) struct ViewState {
     shape: RwLock<Option<Arc<Shape>>>,
     is_renewed: AtomicBool,
     graveyard: Arc<Graveyard>,
+    named_views: Arc<NamedViews>,
     /// Keeps the directory for as long as something reads it; let go after the shape.
     home: Arc<Generation>,
 }
 
 impl ViewState {
-    fn shape(&self) -> Result<Arc<Shape>, Fault> {
+    /// Another state of the same store.
+    fn sibling(&self, number: SeqNo, shape: Option<Arc<Shape>>) -> Arc<ViewState> {
+        Arc::new(ViewState {
+            number,
+            shape: RwLock::new(shape),
+            is_renewed: AtomicBool::new(false),
+            graveyard: self.graveyard.clone(),
+            named_views: self.named_views.clone(),
+            home: self.home.clone(),
+        })
+    }
+
+    /// Whether its reader has made progress since the last call.
+    pub(super) fn take_renewal(&self) -> bool {
+        self.is_renewed.swap(false, Ordering::Relaxed)
+    }
+
+    pub(super) fn shape(&self) -> Result<Arc<Shape>, Fault> {
         self.shape
             .read()
             .unwrap_or_else(PoisonError::into_inner)
@@ -61,7 +83,7 @@ impl ViewState {
     }
 
     /// Lets go of what the view holds.
-    fn end(&self) {
+    pub(super) fn end(&self) {
         let shape = self.shape.write().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(shape) = shape {
             self.let_go(shape);
@@ -89,6 +111,7 @@ pub(super) struct Published {
 }
 
 struct Inner {
+    host: Arc<dyn Host>,
     current: Arc<ViewState>,
     /// By the time since which they are no longer current, oldest first.
     superseded: VecDeque<(Instant, Weak<ViewState>)>,
@@ -103,16 +126,25 @@ const READERS_MAX: usize = 8;
 const KEYS_PER_READER_MIN: usize = 32;
 
 impl Published {
-    pub(super) fn new(number: SeqNo, shape: Shape, home: Arc<Generation>, graveyard: Arc<Graveyard>) -> Self {
+    pub(super) fn new(
+        number: SeqNo,
+        shape: Shape,
+        home: Arc<Generation>,
+        graveyard: Arc<Graveyard>,
+        named_views: Arc<NamedViews>,
+        host: Arc<dyn Host>,
+    ) -> Self {
         let current = Arc::new(ViewState {
             number,
             shape: RwLock::new(Some(Arc::new(shape))),
             is_renewed: AtomicBool::new(false),
             graveyard,
+            named_views,
             home,
         });
         Self {
             inner: Mutex::new(Inner {
+                host,
                 current,
                 superseded: VecDeque::new(),
                 sweep_at: SWEEP_MIN,
@@ -167,16 +199,26 @@ impl Published {
         while let Some((since, view)) = inner.superseded.front() {
             match view.upgrade() {
                 None => {}
-                Some(_) if since.elapsed() <= age_max => break,
-                Some(view) if view.is_renewed.swap(false, Ordering::Relaxed) => {
-                    inner
-                        .superseded
-                        .push_back((Instant::now(), Arc::downgrade(&view)));
+                Some(_) if inner.host.now() - *since <= age_max => break,
+                Some(view) if view.take_renewal() => {
+                    let now = inner.host.now();
+                    inner.superseded.push_back((now, Arc::downgrade(&view)));
                 }
                 Some(view) => view.end(),
             }
             inner.superseded.pop_front();
         }
+    }
+
+    /// The shapes that superseded views still read, each with the time at which the oldest of those views was superseded.
+    pub(super) fn superseded_shapes(&self) -> Vec<(Instant, Arc<Shape>)> {
+        let views = self.lock().superseded.clone();
+        let mut shapes: Vec<_> = views
+            .into_iter()
+            .filter_map(|(since, view)| Some((since, view.upgrade()?.shape().ok()?)))
+            .collect();
+        shapes.dedup_by_key(|(_, shape)| Arc::as_ptr(shape));
+        shapes
     }
 
     /// How many superseded states are still read.
@@ -207,15 +249,9 @@ impl Inner {
                     .clone()
             })
             .expect("the current state is never ended");
-        let next = Arc::new(ViewState {
-            number,
-            shape: RwLock::new(Some(shape)),
-            is_renewed: AtomicBool::new(false),
-            graveyard: self.current.graveyard.clone(),
-            home: self.current.home.clone(),
-        });
+        let next = self.current.sibling(number, Some(shape));
         let old = std::mem::replace(&mut self.current, next);
-        self.superseded.push_back((Instant::now(), Arc::downgrade(&old)));
+        self.superseded.push_back((self.host.now(), Arc::downgrade(&old)));
         if self.superseded.len() >= self.sweep_at {
             self.superseded.retain(|(_, view)| view.strong_count() > 0);
             self.sweep_at = (2 * self.superseded.len()).max(SWEEP_MIN);
@@ -314,6 +350,12 @@ impl View for LsmView {
             }
             Some(entry) => work::step().map(|()| Some((entry.key.user_key.into(), entry.value.into()))),
         }
+    }
+
+    fn held_by(&self, reader: &str) -> LsmView {
+        let state = self.state.sibling(self.state.number, self.state.shape().ok());
+        state.named_views.add(reader, &state);
+        LsmView { state }
     }
 
     fn renew(&self) {

@@ -6,6 +6,7 @@ use super::survey::Retirement;
 use crate::lsm::Shared;
 use crate::lsm::commit::Edit;
 use crate::lsm::fault::Fault;
+use crate::lsm::holds::FileId;
 use crate::lsm::pace::Pacer;
 use crate::lsm::removal::Removal;
 use crate::lsm::table::garbage::Garbage;
@@ -43,6 +44,12 @@ impl Job {
             Some(retirement) => self.inputs[0].file.bytes_at_most(retirement.current.volume),
             None => self.inputs.iter().map(|table| table.file.live_bytes()).sum(),
         }
+    }
+
+    /// The inputs that have anything to copy.
+    pub fn copied_files(&self) -> impl Iterator<Item = FileId> {
+        let copied = self.inputs.iter().filter(|table| table.file.live_bytes() > 0);
+        copied.map(|table| FileId::Table(table.file.id()))
     }
 
     fn write(&self, shared: &Shared) -> Result<Vec<Placed>, Fault> {
@@ -98,7 +105,8 @@ impl Job {
 impl Shared {
     /// Runs jobs as one step: reserves their space, writes their tables, commits them together, and frees the old ones.
     pub(super) fn run_step(&self, jobs: Vec<Job>) -> Result<(), Fault> {
-        let reservation = self.reserve(jobs.iter().map(Job::bytes).sum())?;
+        let originals: Vec<FileId> = jobs.iter().flat_map(Job::copied_files).collect();
+        let reservation = self.reserve(jobs.iter().map(Job::bytes).sum(), &originals)?;
         let mut edit = Edit::default();
         let mut retired = Vec::new();
         for job in jobs {
@@ -140,7 +148,9 @@ impl Shared {
         }
         committed?;
         // The next step waits for this space, so that the temporary space of several steps does not add up.
-        let mut removal = Removal::new(|| self.goes_on().is_ok() && !self.debt().is_pressing());
+        let mut removal = Removal::new(&*self.host, || {
+            self.goes_on().is_ok() && !self.debt().is_pressing()
+        });
         for file in gone {
             removal.remove(&file.table.path.clone(), file);
         }

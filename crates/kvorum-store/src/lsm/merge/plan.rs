@@ -129,6 +129,15 @@ pub(super) fn join(tables: &Tables, table_bytes: u64) -> Option<Job> {
     Some(Job::in_place(small.to_vec()))
 }
 
+/// Copies a table of an earlier release whose long keys take too much memory.
+pub(super) fn reindex(tables: &Tables) -> Option<Job> {
+    let table = tables
+        .all()
+        .iter()
+        .find(|table| table.file.has_oversized_top_index())?;
+    Some(Job::in_place(vec![table.clone()]))
+}
+
 /// The tables that a compaction makes unnecessary as a whole.
 pub(super) fn expired(tables: &Tables, compacted: u64) -> impl Iterator<Item = &Placed> {
     tables

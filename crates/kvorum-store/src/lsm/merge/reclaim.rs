@@ -1,7 +1,7 @@
 //! The merge thread's work against garbage: expiry, surveys, sweeps and retirements.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::job::Job;
 use super::survey::{Finding, Retirement, Survey};
@@ -17,7 +17,7 @@ use crate::lsm::tables::{Place, Placed, Stack, Zone};
 /// A survey lets newer runs be merged after so many keys.
 const SURVEY_PIECE_KEYS: usize = if cfg!(test) { 64 } else { 16 << 10 };
 
-impl Merger<'_> {
+impl Merger {
     /// Deletes the tables that a durable compaction has passed.
     pub(super) fn expire(&mut self, compacted: u64) -> Result<(), Fault> {
         let tables = self.shared.tables();
@@ -45,6 +45,13 @@ impl Merger<'_> {
         // A large table of an earlier release must not hold up the smaller ones that make room for it.
         let step_bytes = self.shared.step_bytes();
         jobs.sort_by_cached_key(|job| job.bytes().max(step_bytes));
+
+        // A copy of a held table frees nothing yet, so it waits until no other sweep is due.
+        let held = self.shared.held_files();
+        let frees_space = |job: &Job| job.copied_files().all(|file| !held.contains(&file));
+        if jobs.iter().any(frees_space) {
+            jobs.retain(frees_space);
+        }
         let has_swept = self.step(&mut jobs.into())?;
         if has_swept && self.hiding_entries > 0 {
             let schedule = &mut lock(&self.shared.control).schedule;
@@ -60,7 +67,7 @@ impl Merger<'_> {
             .schedule
             .pause(extent, self.shared.pressure());
         pause.map_or(Duration::MAX, |pause| {
-            pause.saturating_sub(self.surveyed_at.elapsed())
+            pause.saturating_sub(self.shared.host.now() - self.surveyed_at)
         })
     }
 
@@ -92,7 +99,7 @@ impl Merger<'_> {
             .iter()
             .map(|finding| finding.garbage.hiding.entries)
             .sum();
-        self.surveyed_at = Instant::now();
+        self.surveyed_at = self.shared.host.now();
         self.shared.count_garbage();
         self.shared.announce(|control| {
             let schedule = &mut control.schedule;
@@ -142,7 +149,8 @@ impl Merger<'_> {
         newest: u64,
     ) -> Result<Survey<'t>, Fault> {
         let mut survey = Survey::new(tables, horizon)?;
-        let mut pacer = Pacer::new(self.shared);
+        let shared = self.shared.clone();
+        let mut pacer = Pacer::new(&shared);
         while survey.advance(SURVEY_PIECE_KEYS, &mut pacer)? {
             self.serve_newer_runs(newest)?;
         }

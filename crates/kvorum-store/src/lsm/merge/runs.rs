@@ -23,7 +23,7 @@ impl Merge {
     }
 }
 
-impl Merger<'_> {
+impl Merger {
     /// Takes one step of a merge among the runs from `rank_min` on. Returns false if none is due.
     pub(super) fn merge_from(&mut self, rank_min: u64) -> Result<bool, Fault> {
         self.forget_finished(&self.shared.tables());
@@ -34,21 +34,34 @@ impl Merger<'_> {
         let tables = self.shared.tables();
         self.forget_finished(&tables);
         let bytes = |merge: &&Merge| merge.runs(&tables).iter().map(|run| run.bytes).sum::<u64>();
-        let allowed = self
+        let mut allowed: Vec<&Merge> = self
             .merges
             .iter()
-            .filter(|merge| *merge.ranks.start() >= rank_min);
-        let Some(merge) = allowed.min_by_key(bytes) else {
-            return Ok(has_begun);
-        };
+            .filter(|merge| *merge.ranks.start() >= rank_min)
+            .collect();
+        allowed.sort_by_key(bytes);
+        drop(tables);
+
+        // A merge that waits for held files must not hold up the others.
+        let mut result = Ok(has_begun);
+        for merge in allowed {
+            result = self.advance(merge).map(|()| true);
+            if !matches!(result, Err(Fault::Held)) {
+                break;
+            }
+        }
+        result
+    }
+
+    fn advance(&self, merge: &Merge) -> Result<(), Fault> {
+        let tables = self.shared.tables();
         let is_bottom = tables
             .runs(merge.stack)
             .iter()
             .all(|run| run.rank >= *merge.ranks.start());
         let job = plan::merge_step(merge.runs(&tables), is_bottom, self.shared.step_bytes());
         drop(tables);
-        self.shared.run_step(vec![job])?;
-        Ok(true)
+        self.shared.run_step(vec![job])
     }
 
     /// Long work calls this between its pieces, with the highest rank that it relies on.

@@ -1,4 +1,8 @@
 //! Writes sorted entries into as many tables as they need. No table is large, and none crosses the border of a [`Zone`].
+//!
+//! The index has the last key of each block, and the top index has the last key of each partition of the index. The top index and the
+//! first and last key of a table are always in memory. So a block, a partition or a table ends at a long key only when it is many
+//! times as large as that key.
 
 use std::fs::{self, File};
 use std::io;
@@ -11,6 +15,7 @@ use lsm_tree::table::filter::BloomConstructionPolicy;
 use lsm_tree::{CompressionType, InternalValue};
 
 use super::{Summary, TableDir, TableFile};
+use crate::lsm::TABLE_BYTES_MAX;
 use crate::lsm::fault::{Fault, guarded};
 use crate::lsm::tables::Zone;
 
@@ -20,6 +25,14 @@ pub(in crate::lsm) const PIECE_BYTES: usize = 1 << 20;
 const COMPRESSION_MAX: u64 = 8;
 /// The length of the file is read about so many times while a table of incompressible entries fills.
 const MEASUREMENTS: u64 = 8;
+/// The size of blocks and of partitions, unless the keys are long.
+pub(super) const BLOCK_BYTES: u32 = 4096;
+/// Lengths of keys are rounded down to a multiple of this, so that the sizes rarely change, and never for ordinary keys.
+const KEY_STEP_BYTES: u32 = 128;
+/// The least sizes, as multiples of the key at which they end.
+const BLOCK_KEYS: u32 = 8;
+const PARTITION_KEYS: u32 = 64;
+const TABLE_KEYS: u32 = 128;
 const WRITING: &str = "writing a table";
 
 /// How new tables are written.
@@ -30,6 +43,8 @@ pub(in crate::lsm) struct TableFormat {
     pub is_compressed: bool,
     /// Whether versions and changes get Bloom filters. Releases before 0.5.0 need them; this one chooses tables by revision.
     pub filters_history: bool,
+    /// Whether long keys get larger blocks. Only tests turn this off, to write tables as releases before 0.6.0 did.
+    pub scales_with_keys: bool,
 }
 
 /// Dropping the writer, or its result, removes the files.
@@ -47,6 +62,8 @@ struct Growing {
     summary: Summary,
     /// The uncompressed bytes at which the length of the file was last read.
     measured_at: u64,
+    /// The rounded length of key for which `writer` is set up.
+    key_bytes: u32,
 }
 
 /// A file that is removed unless it becomes a table.
@@ -70,7 +87,14 @@ impl TableWriter<'_> {
     /// Adds an entry whose key is above all earlier ones.
     pub fn write(&mut self, entry: InternalValue) -> Result<(), Fault> {
         let zone = Zone::of(&entry.key.user_key);
-        let table_bytes = self.format.table_bytes;
+        let key_bytes = if self.format.scales_with_keys {
+            entry.key.user_key.len() as u32 / KEY_STEP_BYTES * KEY_STEP_BYTES
+        } else {
+            0
+        };
+        let table_bytes = u64::from(TABLE_KEYS * key_bytes)
+            .min(TABLE_BYTES_MAX)
+            .max(self.format.table_bytes);
         let is_complete = |table: &Growing| {
             table.zone != zone
                 || table.file.bytes + entry.value.len() as u64 >= table_bytes
@@ -79,6 +103,9 @@ impl TableWriter<'_> {
         if self.growing.as_ref().is_none_or(is_complete) {
             self.end_table()?;
             self.growing = Some(self.begin_table(zone)?);
+        }
+        if let Some(table) = self.growing.take_if(|table| table.key_bytes != key_bytes) {
+            self.growing = Some(table.sized_for(key_bytes));
         }
         let table = self.growing.as_mut().expect("a table has begun");
         table.summary.add(&entry);
@@ -118,6 +145,7 @@ impl TableWriter<'_> {
             zone,
             summary: Summary::default(),
             measured_at: 0,
+            key_bytes: 0,
         })
     }
 
@@ -132,6 +160,20 @@ impl TableWriter<'_> {
         file.keep(false);
         self.done.push(file);
         Ok(())
+    }
+}
+
+impl Growing {
+    fn sized_for(self, key_bytes: u32) -> Growing {
+        let writer = self
+            .writer
+            .use_data_block_size(BLOCK_BYTES.max(BLOCK_KEYS * key_bytes))
+            .use_meta_partition_size(BLOCK_BYTES.max(PARTITION_KEYS * key_bytes));
+        Growing {
+            writer,
+            key_bytes,
+            ..self
+        }
     }
 }
 

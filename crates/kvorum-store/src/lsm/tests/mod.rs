@@ -4,11 +4,15 @@
 mod crash;
 mod damage;
 pub(super) mod history;
+mod holds;
 mod install;
+mod long_keys;
 mod merges;
 mod presence;
 mod released;
+mod seeded;
 mod space;
+mod stepped;
 mod values;
 
 use std::collections::BTreeMap;

@@ -152,7 +152,7 @@ fn deleting_half() {
         keys.store.bytes_in_directory() == before
     });
     let shared = keys.store.shared.clone();
-    let other_merge = shared.reserve(DISK_BYTES).unwrap();
+    let other_merge = shared.reserve(DISK_BYTES, &[]).unwrap();
     let ballast = dir.join("ballast");
     fs::write(&ballast, vec![1; 8 * DISK_BYTES as usize]).unwrap_err();
     let ballast = fs::File::options().write(true).open(ballast).unwrap();

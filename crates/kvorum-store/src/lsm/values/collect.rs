@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 use super::file::{FILE_BYTES, ValueFile, Writer};
 use super::{Pointer, Values};
 use crate::lsm::commit::Edit;
-use crate::lsm::control::Control;
+use crate::lsm::control::{Control, Worker};
 use crate::lsm::fault::{Fault, caught};
-use crate::lsm::pace::step_back;
+use crate::lsm::holds::FileId;
 use crate::lsm::removal::Removal;
 use crate::lsm::tables::cursor::Cursor;
 use crate::lsm::tables::{Placed, Stack, Tables, Zone};
@@ -146,19 +146,40 @@ impl Pause {
     }
 }
 
-/// The thread that collects, whenever the tables have changed and its pause is over.
-pub(in crate::lsm) fn collect_loop(shared: &Shared) {
-    step_back();
-    let mut pause = Pause::of(Duration::ZERO, Instant::now());
-    while shared.sleep_until(Duration::MAX, |control| control.collect) {
-        let is_due = |control: &Control| {
-            // Writes wait for this space.
-            let is_urgent = shared.is_short() && control.turnover.has_deletions;
-            is_urgent || pause.is_over(control.turnover, Instant::now())
-        };
-        if !shared.sleep_until(pause.until.saturating_duration_since(Instant::now()), is_due) {
-            return;
+/// The worker that collects, whenever the tables have changed and its pause is over.
+pub(in crate::lsm) struct Collector {
+    shared: Arc<Shared>,
+    pause: Pause,
+}
+
+impl Collector {
+    pub fn new(shared: Arc<Shared>) -> Collector {
+        Collector {
+            pause: Pause::of(Duration::ZERO, shared.host.now()),
+            shared,
         }
+    }
+}
+
+impl Worker for Collector {
+    fn has_low_priority(&self) -> bool {
+        true
+    }
+
+    fn due_in(&self, control: &Control, now: Instant) -> Duration {
+        // Writes wait for this space.
+        let is_urgent = self.shared.is_short() && control.turnover.has_deletions;
+        if !control.collect {
+            Duration::MAX
+        } else if is_urgent || self.pause.is_over(control.turnover, now) {
+            Duration::ZERO
+        } else {
+            self.pause.until - now
+        }
+    }
+
+    fn turn(&mut self) {
+        let shared = &self.shared;
         let mut control = lock(&shared.control);
         (control.collect, control.turnover) = (false, Turnover::default());
         drop(control);
@@ -169,15 +190,16 @@ pub(in crate::lsm) fn collect_loop(shared: &Shared) {
             Goal::Routine
         };
         let result = caught("collecting values", || shared.collect(goal, &mut survey_took));
-        pause = Pause::after(survey_took, shared.published.bytes(), Instant::now());
+        self.pause = Pause::after(survey_took, shared.published.bytes(), shared.host.now());
         match result {
             Ok(is_unfinished) => lock(&shared.control).collect |= is_unfinished,
             // Writes need not wait for this. There may be room after the pause.
             Err(Fault::NoSpace(why)) => {
                 shared.note_failed_merge(&why, NO_SPACE_PAUSE);
                 lock(&shared.control).collect = true;
-                pause = Pause::of(NO_SPACE_PAUSE, Instant::now());
+                self.pause = Pause::of(NO_SPACE_PAUSE, shared.host.now());
             }
+            Err(Fault::Held) => lock(&shared.control).collect = true,
             Err(Fault::Stopped) => {}
             Err(fault) => shared.latch(&fault),
         }
@@ -263,7 +285,7 @@ impl Survey<'_> {
 impl Shared {
     /// One round. Returns whether another one may find more to do.
     pub(in crate::lsm) fn collect(&self, goal: Goal, survey_took: &mut Duration) -> Result<bool, Fault> {
-        let (_alone, began) = (lock(&self.collecting), Instant::now());
+        let (_alone, began) = (lock(&self.collecting), self.host.now());
         self.settle()?;
         let (tables, values) = lock(&self.structure).files();
         if values.files().len() == 0 || goal == Goal::Routine && !is_worth_a_survey(&tables, &values) {
@@ -276,8 +298,8 @@ impl Shared {
         drop(values);
         let notes_all = survey.files.iter().map(|file| file.listing.values).sum::<u64>() <= NOTED_MAX;
         let (mut usage, mut live) = survey.walk(&tables, |_| notes_all)?;
-        *survey_took = began.elapsed();
-        let mut removal = Removal::new(|| goal == Goal::Routine && self.is_leisurely());
+        *survey_took = self.host.now() - began;
+        let mut removal = Removal::new(&*self.host, || goal == Goal::Routine && self.is_leisurely());
         let mut replace = |retired: Vec<Arc<ValueFile>>, added_values| {
             if !retired.is_empty() {
                 self.commit(Edit {
@@ -309,14 +331,15 @@ impl Shared {
         if !notes_all && !runs.is_empty() {
             let mut is_copied = vec![false; usage.len()];
             runs.iter().for_each(|run| is_copied[run.clone()].fill(true));
-            let began = Instant::now();
+            let began = self.host.now();
             live = survey.walk(&tables, |at| is_copied[at])?.1;
-            *survey_took += began.elapsed();
+            *survey_took += self.host.now() - began;
         }
         // A merge may want to remove them.
         drop(tables);
         let mut files: Vec<Option<Arc<ValueFile>>> =
             std::mem::take(&mut survey.files).into_iter().map(Some).collect();
+        let mut has_put_off = false;
         for run in &runs {
             if goal == Goal::Relief && !self.is_short() {
                 return Ok(true);
@@ -324,7 +347,19 @@ impl Shared {
             let retired: Vec<Arc<ValueFile>> =
                 files[run.clone()].iter_mut().filter_map(Option::take).collect();
             self.home.anchor.check()?;
-            let _reservation = self.reserve(usage[run.clone()].iter().map(|used| used.live_bytes).sum())?;
+            let originals: Vec<FileId> = retired
+                .iter()
+                .map(|file| FileId::Values(file.listing.id))
+                .collect();
+            let bytes = usage[run.clone()].iter().map(|used| used.live_bytes).sum();
+            let _reservation = match self.reserve(bytes, &originals) {
+                // Files that are newer than the long view can still be freed.
+                Err(Fault::Held) => {
+                    has_put_off = true;
+                    continue;
+                }
+                reserved => reserved?,
+            };
             let mut writer = Writer::new(self.home.values(), &self.value_file_ids);
             for (file, at) in retired.iter().zip(run.clone()) {
                 let pointers = &mut live[at];
@@ -338,6 +373,9 @@ impl Shared {
                 file.copy(pointers, &mut writer, || self.goes_on())?;
             }
             replace(retired, writer.finish()?)?;
+        }
+        if has_put_off {
+            return Err(Fault::Held);
         }
         let copied = runs.into_iter().flatten().map(|at| usage[at].live_values);
         Ok(copied.sum::<u64>() >= VALUES_MAX)

@@ -91,6 +91,10 @@ impl ValueFile {
         self.is_kept.store(is_kept, Ordering::Relaxed);
     }
 
+    pub(in crate::lsm) fn is_kept(&self) -> bool {
+        self.is_kept.load(Ordering::Relaxed)
+    }
+
     fn fault(&self, error: &io::Error) -> Fault {
         Fault::of_read(format_args!("value file {}", self.listing.id), error)
     }
