@@ -81,6 +81,7 @@ impl Export {
             if name == schema::KEY {
                 let mut record = Vec::new();
                 self.sorter.each(&mut |item, payload| {
+                    self.contents.renew();
                     if item.is_whole {
                         return Ok(writer.put(&item.place.encode(), payload)?);
                     }

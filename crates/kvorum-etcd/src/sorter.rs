@@ -15,6 +15,8 @@ use crate::schema::Place;
 const RUN_BYTES: usize = if cfg!(test) { 2000 } else { 8 << 20 };
 /// What is read of a run at a time.
 const READ_BYTES: usize = if cfg!(test) { 100 } else { 16 << 10 };
+/// The file shares its disk with the store, and leaves it half of a member's smallest reserve.
+const FREE_BYTES_MIN: u64 = 32 << 20;
 /// Revision, number, flags, `record_bytes`, and the length of the payload.
 const HEADER_BYTES: usize = 8 + 4 + 1 + 4 + 4;
 
@@ -30,6 +32,7 @@ pub(crate) struct Item {
 
 pub(crate) struct Sorter {
     file: SpooledTempFile,
+    dir: PathBuf,
     runs: Vec<Range<u64>>,
     /// The open run: its items, and the places of their payloads.
     items: Vec<(Item, Range<usize>)>,
@@ -39,8 +42,10 @@ pub(crate) struct Sorter {
 impl Sorter {
     /// Uses `dir` for its file, or the system's directory.
     pub(crate) fn new(dir: Option<PathBuf>) -> Sorter {
+        let dir = dir.unwrap_or_else(std::env::temp_dir);
         Sorter {
-            file: SpooledTempFile::new_in(RUN_BYTES, dir.unwrap_or_else(std::env::temp_dir)),
+            file: SpooledTempFile::new_in(RUN_BYTES, &dir),
+            dir,
             runs: Vec::new(),
             items: Vec::new(),
             payloads: Vec::new(),
@@ -64,6 +69,10 @@ impl Sorter {
         );
         items.sort_unstable_by_key(|(item, _)| item.place);
         let start = self.file.seek(SeekFrom::End(0))?;
+        let bytes = (payloads.len() + items.len() * HEADER_BYTES) as u64;
+        if start + bytes > RUN_BYTES as u64 {
+            self.check_room(bytes)?;
+        }
         let mut out = io::BufWriter::with_capacity(16 * READ_BYTES, &mut self.file);
         for (item, payload) in items {
             out.write_all(&item.place.revision.to_le_bytes())?;
@@ -75,6 +84,21 @@ impl Sorter {
         }
         self.runs.push(start..out.stream_position()?);
         Ok(())
+    }
+
+    /// A file system that does not tell its size always has room.
+    fn check_room(&self, bytes: u64) -> io::Result<()> {
+        let disk = rustix::fs::statvfs(&self.dir)
+            .ok()
+            .filter(|disk| disk.f_blocks > 0);
+        if disk.is_none_or(|disk| disk.f_bavail.saturating_mul(disk.f_frsize) >= bytes + FREE_BYTES_MIN) {
+            return Ok(());
+        }
+        let why = format!(
+            "{} has no room for the temporary file that etcd's format needs; add space, or use the default format of `kvorum snapshot save`",
+            self.dir.display()
+        );
+        Err(io::Error::new(io::ErrorKind::StorageFull, why))
     }
 
     /// Visits all items in order, each with its payload.

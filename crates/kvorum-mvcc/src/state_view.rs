@@ -125,6 +125,10 @@ impl<V: View> View for StateView<V> {
         }
     }
 
+    fn held_by(&self, reader: &str) -> Self {
+        StateView::new(self.view.held_by(reader), self.hidden_from)
+    }
+
     fn renew(&self) {
         self.view.renew();
     }

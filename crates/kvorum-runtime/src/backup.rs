@@ -249,15 +249,12 @@ impl Member for Backed {
     }
 
     fn snapshot(&self) -> Result<(Point, Frames), String> {
-        let view = self.state.view();
+        let view = self.state.held_by("a full backup").view();
         let (point, mut frames) = (
             point_of(&view).map_err(|error| error.to_string())?,
             view.snapshot(),
         );
-        let next = move || {
-            frames.renew();
-            frames.next_frame().map_err(|error| error.to_string())
-        };
+        let next = move || frames.next_frame().map_err(|error| error.to_string());
         Ok((point, Box::new(next)))
     }
 

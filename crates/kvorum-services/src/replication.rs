@@ -10,6 +10,7 @@ use kvorum_api::core::Core;
 use kvorum_api::core::access::reads::state_status;
 use kvorum_api::core::site::Question;
 use kvorum_api::grpc::service::Service;
+use kvorum_api::replica::local::LocalState;
 use kvorum_api::rpc;
 use kvorum_mvcc::SITES;
 use kvorum_mvcc::site::{Call, Card, Feed, Order, Wish};
@@ -133,7 +134,9 @@ async fn snapshot(core: &Core, request: Request<SiteBytes>) -> Result<ReceiverSt
     require_right(core, &context, false).await?;
     let feature_level = announced_level(&request)?;
     core.barrier(&context).await?;
-    let feed = feed(core)?;
+    let state = &**core.handle.state();
+    let held = crate::snapshot::held_for_client(state, "a snapshot for a standby");
+    let feed = feed_of(held.as_deref().unwrap_or(state))?;
     let (sender, receiver) = mpsc::channel(PIECES_AHEAD);
     tokio::task::spawn_blocking(move || {
         // A send fails if the standby has disconnected.
@@ -173,7 +176,10 @@ async fn require_right(core: &Core, context: &Context, fences: bool) -> Result<(
 }
 
 fn feed(core: &Core) -> Result<Box<dyn Feed>, Status> {
-    let state = core.handle.state();
+    feed_of(&**core.handle.state())
+}
+
+fn feed_of(state: &dyn LocalState) -> Result<Box<dyn Feed>, Status> {
     // The same code as from a version without this service.
     let feed = state.feed().filter(|_| state.cluster().feature_level >= SITES);
     feed.ok_or_else(|| {

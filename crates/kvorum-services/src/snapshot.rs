@@ -6,14 +6,19 @@
 //! second sends the bytes. Only a few messages are in memory at a time, even if the client reads slowly.
 
 use std::io::{self, Write};
+use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use kvorum_api::activity::client_address;
 use kvorum_api::replica::local::{LocalState, SnapshotFrames};
 use kvorum_etcd::{Error, Export};
 use kvorum_mvcc::exchange::Contents;
 use kvorum_proto::{SNAPSHOT_FORMAT, etcdserverpb as pb};
 use sha2::{Digest, Sha256};
+use tokio::runtime::Handle;
 use tokio::sync::mpsc;
+use tokio::sync::mpsc::error::SendTimeoutError;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 use tonic::metadata::MetadataMap;
@@ -25,12 +30,22 @@ const BLOB_BYTES: usize = 32 * 1024;
 const SECTOR_BYTES: u64 = 512;
 /// Buffer size of the stream, in messages.
 const MESSAGES_AHEAD: usize = 64;
+/// A download ends if its client takes no message for so long, because it may hold a large temporary file.
+const STALL_MAX: Duration = Duration::from_secs(600);
 
 pub(crate) type SnapshotStream = ReceiverStream<Result<pb::SnapshotResponse, Status>>;
 
 enum Source {
     Own(Box<dyn SnapshotFrames>),
     Etcd(Box<dyn Contents>),
+}
+
+/// The present state for a snapshot. If that keeps the store from freeing space, the member reports `what` and the client's address.
+pub(crate) fn held_for_client(state: &dyn LocalState, what: &str) -> Option<Arc<dyn LocalState>> {
+    match &*client_address() {
+        "" => state.held_by(what),
+        address => state.held_by(&format!("{what} (client {address})")),
+    }
 }
 
 /// Generates a snapshot on a blocking thread and returns it as a stream. Its format is the one in `metadata`. The default is
@@ -50,6 +65,8 @@ pub(crate) fn stream(
             )));
         }
     };
+    let held = held_for_client(state, "a snapshot download");
+    let state = held.as_deref().unwrap_or(state);
     let contents = is_etcds.then(|| state.contents()).flatten();
     let source = contents.map_or_else(|| Source::Own(state.snapshot()), Source::Etcd);
     let (messages, receiver) = mpsc::channel(MESSAGES_AHEAD);
@@ -119,8 +136,13 @@ impl Blobs {
             blob,
             version: self.version.clone(),
         };
-        let sent = self.messages.blocking_send(Ok(message));
-        sent.map_err(|_| io::ErrorKind::BrokenPipe.into())
+        let sent = Handle::current().block_on(self.messages.send_timeout(Ok(message), STALL_MAX));
+        sent.map_err(|error| match error {
+            SendTimeoutError::Timeout(_) => {
+                io::Error::other(format!("the client has read nothing for {STALL_MAX:?}"))
+            }
+            SendTimeoutError::Closed(_) => io::ErrorKind::BrokenPipe.into(),
+        })
     }
 }
 

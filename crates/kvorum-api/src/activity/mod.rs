@@ -24,7 +24,7 @@ use self::journal::Journal;
 use self::slow::{Slow, Stall};
 use self::top::Top;
 pub use self::top::merge_top;
-pub use self::trace::for_same_client;
+pub use self::trace::{client as client_address, for_same_client};
 use crate::limits::ledger::Ledger;
 use crate::mutex::lock;
 use crate::released::slots::ActivitySlots;

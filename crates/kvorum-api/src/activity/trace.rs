@@ -205,7 +205,7 @@ fn with<T>(change: impl FnOnce(&mut Trace) -> T) -> Option<T> {
 }
 
 /// The address of the present request's client; empty if it is not known.
-pub(crate) fn client() -> Arc<str> {
+pub fn client() -> Arc<str> {
     with(|trace| trace.client.address.clone()).unwrap_or_default()
 }
 

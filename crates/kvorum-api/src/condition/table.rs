@@ -315,6 +315,14 @@ conditions! {
         command: "kvorum du",
         ..warning("low-disk")
     },
+    /// Its disk has little room, and a snapshot, a backup or a long read holds files of its store. The disk's own alerts cover that.
+    HeldFiles => Row {
+        alert: None,
+        problem: "A reader keeps {member} from freeing disk space.",
+        cause: "It reports: {details}.",
+        advice: "Wait until that reader has finished, stop it, or add space. The member ends a reader that has stalled.",
+        ..warning("held-files")
+    },
     /// Its clients use most of a bounded resource.
     NearLimit => Row {
         problem: "The clients of {member} are close to a limit.",

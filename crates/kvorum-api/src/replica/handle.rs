@@ -186,6 +186,12 @@ impl Shared {
 }
 
 impl ReplicaPort {
+    /// How messages name the member with this ID.
+    pub fn member_label(&self, id: u64) -> String {
+        let status = self.0.node.read().expect("no holder of the lock panics");
+        crate::names::member_label(&status, &self.0.identity.founders, id)
+    }
+
     /// The callers that wait for answers.
     pub fn pending(&self) -> &Arc<Pending> {
         &self.0.pending

@@ -101,6 +101,11 @@ pub trait LocalState: Send + Sync {
         None
     }
 
+    /// Like [`Self::pinned`], for a snapshot that may take long; see [`Reader::held_by`].
+    fn held_by(&self, _holder: &str) -> Option<Arc<dyn LocalState>> {
+        None
+    }
+
     /// Reads a range. Fails if the answer takes more than `bytes_max` bytes of memory.
     fn range(
         &self,
@@ -283,6 +288,10 @@ impl<S: Store> LocalState for Reader<S> {
 
     fn pinned(&self) -> Option<Arc<dyn LocalState>> {
         Some(Arc::new(Reader::pinned(self)))
+    }
+
+    fn held_by(&self, holder: &str) -> Option<Arc<dyn LocalState>> {
+        Some(Arc::new(Reader::held_by(self, holder)))
     }
 
     fn facts(&self) -> StateSummary {

@@ -27,6 +27,9 @@ pub trait Contents: Send {
     /// The record of a put that [`Contents::versions`] has listed.
     fn record(&self, key: &[u8], revision: Revision) -> Result<KeyValue, StoreError>;
 
+    /// Tells the store that the reader makes progress, although it reads nothing.
+    fn renew(&self) {}
+
     /// A directory for temporary files, on the disk of the store.
     fn scratch_dir(&self) -> Option<PathBuf>;
 }
@@ -79,6 +82,10 @@ impl<S: Store> Contents for ReadView<S> {
         let kv = view.get(&stored)?.map(|record| read_record(&stored, &record));
         let kv = kv.transpose()?.flatten();
         kv.ok_or_else(|| corrupt("a listed version has no record"))
+    }
+
+    fn renew(&self) {
+        self.shared().0.view.renew();
     }
 
     fn scratch_dir(&self) -> Option<PathBuf> {

@@ -128,6 +128,17 @@ impl<S: Store> Reader<S> {
         }
     }
 
+    /// Like [`Reader::pinned`], for a snapshot that may take long. If it keeps the store from freeing space, the member reports
+    /// `holder`, such as "a full backup". The store ends it when it is no longer renewed.
+    pub fn held_by(&self, holder: &str) -> Self {
+        let mut published = Published::clone(&self.view().published);
+        published.view = published.view.held_by(holder);
+        Reader {
+            shared: Arc::clone(&self.shared),
+            pinned: Some(Arc::new(published)),
+        }
+    }
+
     /// Says that a caller waits until [`ReadView::removed`] reaches the last compaction. Otherwise the store chooses its own time.
     pub fn hurry_removal(&self) {
         self.shared.is_removal_awaited.store(true, Ordering::Release);

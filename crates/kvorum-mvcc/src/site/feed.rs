@@ -212,9 +212,7 @@ impl<S: Store> Feed for ReadView<S> {
     fn frames(&self, feature_level: u32, send: &mut dyn FnMut(Bytes) -> bool) -> Result<(), ReadError> {
         refuse_if_corrupt(self)?;
         let mut snapshot = self.snapshot_for_site(feature_level);
-        while snapshot.next_frame()?.is_some_and(&mut *send) {
-            snapshot.renew();
-        }
+        while snapshot.next_frame()?.is_some_and(&mut *send) {}
         Ok(())
     }
 }

@@ -126,7 +126,7 @@ impl<V: View> SnapshotReader<V> {
         }
     }
 
-    /// Keeps the store from ending this snapshot's view for its age. A long transfer calls this as it makes progress.
+    /// Keeps the store from ending this snapshot's view for its age. Reading a chunk does that too.
     pub fn renew(&self) {
         self.view.renew();
     }
@@ -165,6 +165,8 @@ impl<V: View> SnapshotReader<V> {
         let mut last = Bytes::new();
         for item in self.view.lazy_range(from, Bound::Unbounded) {
             let (key, value) = item?;
+            // One frame can take long, if much is skipped for it.
+            self.renew();
             if leaves_compacted_out && !retention.keeps_record(&key, value.head())? {
                 continue;
             }

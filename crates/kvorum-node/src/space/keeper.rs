@@ -128,6 +128,7 @@ impl SpaceKeeper {
 
         // The store works harder on its garbage while writes wait for space that it could give back.
         let full = disks.full_parts().first();
+        store.note_reserve(self.reserve.bytes);
         store.note_room(free, self.quota_bytes.saturating_sub(store_bytes));
         store.set_short_of_space(
             full.is_some_and(|part| disks.is_one_disk() || matches!(part, Part::Reserve | Part::Store)),

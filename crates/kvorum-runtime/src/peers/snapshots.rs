@@ -38,6 +38,14 @@ const RATE_BYTES: u64 = 64 * 1024 * 1024;
 
 type View = <LsmStore as Store>::View;
 
+/// A snapshot of the present state for the member with this label.
+pub(crate) fn snapshot_for(state: &Reader<LsmStore>, peer: &str) -> SnapshotReader<View> {
+    state
+        .held_by(&format!("a snapshot for member {peer}"))
+        .view()
+        .snapshot()
+}
+
 /// Snapshots that wait for their transfer, by the ID of the receiving member.
 #[derive(Clone, Default)]
 pub(crate) struct Built(Arc<Mutex<BTreeMap<u64, SnapshotReader<View>>>>);
@@ -110,7 +118,7 @@ impl SnapshotSender {
         let Some(_permit) = self.rebuilds.try_acquire().ok().filter(|_| !is_fed) else {
             return Err(Status::resource_exhausted("it sends another snapshot"));
         };
-        let snapshot = self.state.view().snapshot();
+        let snapshot = snapshot_for(&self.state, &self.net.shared.label(peer));
         let header = snapshot.header();
         if !replica.is_ready() || header.index < at_least {
             return Err(Status::unavailable("it has not caught up yet"));
@@ -265,7 +273,6 @@ fn stream_frames(
         {
             return Ok(());
         }
-        reader.renew();
         progress();
         let due = Duration::from_micros(sent * 1_000_000 / RATE_BYTES);
         if let Some(early) = due.checked_sub(started.elapsed()) {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
 
+use kvorum_api::condition::Condition;
 use kvorum_api::metrics::Metrics;
 use kvorum_api::replica::handle::{ReplicaPort, StoreMetrics, StoreUpkeep};
 use kvorum_api::replica::watching::WatchHandle;
@@ -18,7 +19,7 @@ use kvorum_raft::{Entry, LogId, SnapshotMeta};
 use tokio::sync::oneshot;
 
 use crate::directory::recovery::settle_install;
-use crate::peers::snapshots::{Built, Stage};
+use crate::peers::snapshots::{Built, Stage, snapshot_for};
 use crate::threads::apply_space::ApplierSpace;
 use crate::threads::clock;
 use crate::threads::inbox::InputSender;
@@ -264,7 +265,8 @@ impl Applier {
         let applied = self.driver.applied().index;
         for (peer, _) in self.wanted.extract_if(.., |(_, at_least)| *at_least <= applied) {
             let meta = self.driver.snapshot_meta().map_err(|error| error.to_string())?;
-            self.built.put(peer, self.driver.machine().snapshot());
+            let snapshot = snapshot_for(&self.driver.machine().reader(), &self.port.member_label(peer));
+            self.built.put(peer, snapshot);
             (self.inbox)(Input::SnapshotBuilt { peer, meta });
         }
         Ok(())
@@ -365,6 +367,10 @@ impl Applier {
             surveyed_compaction: Some(self.quota.surveyed_compaction()),
         };
         self.port.publish_store(metrics, upkeep);
+        let holders = machine.store().holders();
+        self.port
+            .noted()
+            .set(Condition::HeldFiles, holders.iter().map(ToString::to_string));
     }
 }
 

@@ -504,6 +504,41 @@ async fn found(client: &Client, code: &str, words: &str) {
     .await;
 }
 
+#[tokio::test]
+async fn a_download_that_holds_files_on_a_tight_disk_is_named() {
+    use std::io::Write;
+    let _turn = turn().await;
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let mut member = Member::new("n1", dir.path(), &[]);
+    if !can_mount(&member.data_dir).await {
+        return;
+    }
+    member.start_as(on_small_disk(&member.data_dir, 200, member.command(&[]).as_std()));
+    member.wait_for_status().await;
+    let client = member.client();
+    // This is more than the buffers of a connection take.
+    let value = incompressible(1 << 20);
+    for n in 0..20 {
+        client.put(format!("key-{n}"), value.clone()).await.unwrap();
+    }
+
+    let mut download = std::net::TcpStream::connect(&member.client).unwrap();
+    let request = "POST /v3/maintenance/snapshot HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: 2\r\n\r\n{}";
+    download.write_all(request.as_bytes()).unwrap();
+    let holder = format!("a snapshot download (client {})", download.local_addr().unwrap());
+    found(&client, "held-files", &holder).await;
+    let status = run(&["status", "--endpoints", &member.client]).await;
+    assert!(status.contains(&holder), "{status}");
+
+    drop(download);
+    eventually("the files are released", PATIENCE, async || {
+        let errors = member.status().await?.errors;
+        errors.iter().all(|error| !error.contains(&holder)).then_some(())
+    })
+    .await;
+    member.kill().await;
+}
+
 /// Overwrites a key until the reserve on a disk of 8 MiB is reached, and then frees the space.
 async fn fill_and_free(mebibytes: [u32; 3], code: &str) {
     let Some(mut cluster) = with_small_stores(mebibytes, &["--memtable-bytes=1MiB"]).await else {
