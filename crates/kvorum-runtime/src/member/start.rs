@@ -447,7 +447,10 @@ fn run_threads(
         piece_bytes,
         ..
     } = recovered;
-    let Replica { node, log, apply } = replica;
+    let Replica { node, mut log, apply } = replica;
+    // The log replaces the spare that its recovery used only now, so that a failed start takes no space. It does so before the
+    // store's reserve limits its claims, or each restart on a full disk would cost it a spare.
+    log.wal().prepare_next().map_err(StartError::other)?;
     let space = workers::watch_space(options, &directory, &wiring, &network);
     if let Some(backup) = &backup {
         backup.watch_space(&space);

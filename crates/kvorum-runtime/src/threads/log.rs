@@ -55,8 +55,6 @@ pub(crate) fn run_writer<D: Disk>(
     space: &SpaceWatch,
     metrics: &Arc<LogMetrics>,
 ) -> Result<(), WalError> {
-    // Opening the log claimed no spares, so that the store had the free space for its recovery.
-    fatal_to_replica(log.wal().prepare_next(), inbox)?;
     let mut exhausted = false;
     loop {
         let mut waiting = match work.recv_timeout(SPACE_RETRY) {
