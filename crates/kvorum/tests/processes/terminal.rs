@@ -2,14 +2,19 @@
 
 use std::fs::File;
 use std::io::{Read, Write};
+use std::time::Duration;
 
 use rustix::fs::{Mode, OFlags};
 use rustix::io::{Errno, FdFlags, fcntl_setfd, ioctl_fionbio};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use tokio::process::{Child, Command};
+use tokio::time::timeout;
 
 use crate::cluster::PATIENCE;
 use crate::program::eventually;
+
+/// A terminal holds only a few KiB, so a command with much output is as slow as its reader.
+const DRAIN_INTERVAL: Duration = Duration::from_millis(2);
 
 /// A command whose input, output and errors are a terminal.
 pub struct Terminal {
@@ -44,6 +49,11 @@ impl Terminal {
 
     /// All output so far.
     pub fn read(&mut self) -> String {
+        self.drain();
+        String::from_utf8_lossy(&self.screen).replace("\r\n", "\n")
+    }
+
+    fn drain(&mut self) {
         if let Err(error) = self.controller.read_to_end(&mut self.screen) {
             // Linux reports the end as EIO.
             assert!(
@@ -51,7 +61,6 @@ impl Terminal {
                 "{error}"
             );
         }
-        String::from_utf8_lossy(&self.screen).replace("\r\n", "\n")
     }
 
     pub async fn wait_for(&mut self, words: &str) {
@@ -72,12 +81,16 @@ impl Terminal {
     }
 
     pub async fn end(mut self) -> (Option<i32>, String) {
-        let status = eventually("the command ends", PATIENCE, async || {
-            self.read();
-            self.process.try_wait().unwrap()
-        })
-        .await;
-        self.read();
+        let ended = async {
+            loop {
+                self.drain();
+                if let Ok(status) = timeout(DRAIN_INTERVAL, self.process.wait()).await {
+                    break status.unwrap();
+                }
+            }
+        };
+        let status = timeout(PATIENCE, ended).await.expect("the command ends");
+        self.drain();
         let screen = String::from_utf8(self.screen).expect("a terminal gets only UTF-8");
         (status.code(), screen.replace("\r\n", "\n"))
     }
