@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
 
-use kvorum_api::condition::Condition;
 use kvorum_api::metrics::Metrics;
 use kvorum_api::replica::handle::{ReplicaPort, StoreMetrics, StoreUpkeep};
 use kvorum_api::replica::watching::WatchHandle;
@@ -367,10 +366,6 @@ impl Applier {
             surveyed_compaction: Some(self.quota.surveyed_compaction()),
         };
         self.port.publish_store(metrics, upkeep);
-        let holders = machine.store().holders();
-        self.port
-            .noted()
-            .set(Condition::HeldFiles, holders.iter().map(ToString::to_string));
     }
 }
 

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_api::condition::Condition;
+use kvorum_api::replica::handle::ReplicaPort;
 use kvorum_mvcc::{LsmStore, StateMachine, StoreError};
 use kvorum_node::space::SpaceKeeper;
 use tokio::sync::watch;
@@ -18,6 +20,7 @@ const SPACE_RETRY: Duration = Duration::from_millis(250);
 pub(crate) struct ApplierSpace {
     pub(crate) keeper: SpaceKeeper,
     pub(crate) disks: Arc<SpaceWatch>,
+    pub(crate) port: ReplicaPort,
     pub(crate) notices: NoticeSender,
     pub(crate) ended: watch::Receiver<Option<End>>,
 }
@@ -30,7 +33,7 @@ impl ApplierSpace {
         now_ms: u64,
     ) -> Result<(), StoreError> {
         self.keeper.maintain(machine, &*self.disks, now_ms)?;
-        self.report_room();
+        self.report_room(machine.store());
         Ok(())
     }
 
@@ -38,14 +41,16 @@ impl ApplierSpace {
     pub(crate) fn wait(&mut self, store: &LsmStore, needed_bytes: u64) -> bool {
         self.keeper
             .note_waiting(store, needed_bytes, &*self.disks, clock::now() / 1000);
-        self.report_room();
+        self.report_room(store);
         std::thread::park_timeout(SPACE_RETRY);
         self.ended.borrow().is_none()
     }
 
-    fn report_room(&mut self) {
+    fn report_room(&mut self, store: &LsmStore) {
         if let Some(room) = self.keeper.take_room() {
             (self.notices)(Notice::Room(room));
+            let holders = store.holders().into_iter().map(|holder| holder.to_string());
+            self.port.noted().set(Condition::HeldFiles, holders);
         }
     }
 }

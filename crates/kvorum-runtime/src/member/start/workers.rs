@@ -120,6 +120,7 @@ pub(super) fn applier(
         space: ApplierSpace {
             keeper: SpaceKeeper::new(quota_bytes, Scale::REAL),
             disks: space,
+            port: wiring.port.clone(),
             notices: wiring.notices.clone(),
             ended: wiring.ended.clone(),
         },
