@@ -55,12 +55,11 @@ impl Anchors {
         Ok(())
     }
 
-    /// Fails if a path leads nowhere, or if its directory was deleted and another one has taken its place.
-    pub(crate) fn check_present(&self) -> Result<(), LostFile> {
+    /// Fails if a directory was deleted, even if another one has taken its place.
+    pub(crate) fn check_not_deleted(&self) -> Result<(), LostFile> {
         for (path, opened) in &self.0 {
-            match opened.metadata() {
-                Ok(own) if own.nlink() == 0 => LostFile::check_same(path, Ok(own))?,
-                _ => LostFile::check(path, |_| true)?,
+            if opened.metadata().is_ok_and(|own| own.nlink() == 0) {
+                LostFile::check_same(path, opened.metadata())?;
             }
         }
         Ok(())

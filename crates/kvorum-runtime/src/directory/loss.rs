@@ -60,7 +60,7 @@ impl LossWatch {
     }
 
     fn check(&self) -> Result<(), LostFile> {
-        self.anchors.check_present()?;
+        self.anchors.check_not_deleted()?;
         // A late mount only hides the files. The member then exits, so that its supervisor starts it on the right disk.
         self.check_files().or_else(|lost| {
             if self.anchors.check().is_ok() {

@@ -106,6 +106,20 @@ async fn failed_flush_does_not_end_the_only_copy_and_only_an_administrator_gets_
 }
 
 #[tokio::test]
+async fn empty_disk_that_is_mounted_late_is_no_loss() {
+    let _turn = turn().await;
+    let dir = TempDir::new().unwrap();
+    shell(dir.path(), "mkdir own empty; ln -s own data; ln -s empty next").await;
+    let mut member = Member::new("n1", dir.path(), &[]);
+    member.data_dir = dir.path().join("data");
+    member.start();
+    member.wait_for_status().await;
+    std::fs::rename(dir.path().join("next"), &member.data_dir).unwrap();
+    assert!(!member.ended(PATIENCE).await.success());
+    member.wait_for_log("was replaced by another directory").await;
+}
+
+#[tokio::test]
 async fn member_without_its_log_neither_leads_nor_counts_for_a_quorum() {
     let mut cluster = Cluster::start_with_short_timers(3, &[]).await;
     cluster.wait_for_setup().await;
