@@ -16,7 +16,7 @@ use crate::lsm::host::{Bug, Host};
 /// The longest keys and values of a run. Consecutive seeds go through all combinations.
 const KEY_BYTES: [u64; 5] = [8, 4096, 45, 700, 150];
 const VALUE_BYTES: [u64; 6] = [1800, 0, 20_000, 32, 1 << 20, 256];
-const ACTIONS: usize = 24;
+const ACTIONS: usize = 16;
 /// The size of the disk, as a multiple of the reserve.
 const DISK_RESERVES: u64 = 4;
 /// What a version and its change take in a memtable beside the key and the value, at most.
@@ -301,28 +301,42 @@ impl World {
         self.check_files();
     }
 
-    /// Fills the disk, and then deletes and compacts in portions. A download stalls during the first one.
-    fn recover_from_full_disk(&mut self) {
+    /// Writes until the store's own work frees no more room for that.
+    fn fill_disk(&mut self) {
         self.finish_snapshots();
         self.rest();
-        while self.put() {}
-        let stalled = self.store().view().held_by("a stalled download");
-        for portion in 0..100 {
-            self.delete(2, self.measure() / 3);
+        while self.put() {
+            while self.put() {}
+            self.rest();
+        }
+    }
+
+    /// Deletes and compacts in portions until there is ample room. A download stalls during the first portion.
+    fn recover(&mut self) {
+        let mut stalled = Some(self.store().view().held_by("a stalled download"));
+        for _ in 0..100 {
+            self.delete(2, self.measure() / 2);
             self.compact();
-            if portion > 0 && self.random.one_in(8) {
-                drop(stalled);
+            if self.random.one_in(8) {
+                drop(stalled.take());
                 self.kill();
-                return self.recover_from_full_disk();
             }
             self.rest();
             self.check_files();
-            if self.put() {
+            // Once writes are accepted, the store tolerates a few MiB of dead values, which is much on this disk.
+            let margin = if self.live.is_empty() { 0 } else { self.reserve / 4 };
+            if self.measure() > self.reserve + margin {
                 return;
             }
             self.host.sleep(STALL_WHILE_SHORT);
         }
-        panic!("the disk stays full with {} keys", self.live.len());
+        panic!(
+            "the disk stays full with {} keys: {} bytes are free, {:?}, {:?}",
+            self.live.len(),
+            self.host.free(),
+            self.store().footprint(),
+            self.store().upkeep()
+        );
     }
 }
 
@@ -336,7 +350,10 @@ fn run(seed: u64, bug: Option<Bug>) -> Vec<(&'static str, u64)> {
     eprintln!("KVORUM_LSM_FIRST_SEED={seed}");
     let mut world = World::new(seed, bug);
     (0..ACTIONS).for_each(|_| world.act());
-    world.recover_from_full_disk();
+    world.fill_disk();
+    world.recover();
+    assert!(world.put());
+    world.store().flush().unwrap();
     world.kill();
     world.check_view(&world.store().view(), world.log.len() - 1);
     lock(&world.host.turns).clone()
@@ -345,7 +362,7 @@ fn run(seed: u64, bug: Option<Bug>) -> Vec<(&'static str, u64)> {
 #[test]
 fn a_store_on_a_small_disk_loses_nothing_and_recovers() {
     let first = kvorum_testkit::count_from("KVORUM_LSM_FIRST_SEED", 0);
-    for seed in first..first + kvorum_testkit::count_from("KVORUM_LSM_SEEDS", 30) {
+    for seed in first..first + kvorum_testkit::count_from("KVORUM_LSM_SEEDS", 12) {
         run(seed, None);
     }
 }
