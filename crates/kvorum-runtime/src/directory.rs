@@ -85,7 +85,11 @@ impl Directory {
         let identity = recognise(known.clone(), options).map_err(unusable)?;
         let directory = Directory::of(options, identity, claim);
         if directory.identity != known {
-            directory.store_identity()?;
+            match directory.store_identity() {
+                // Only the name has changed, and each start takes that from the options.
+                Err(StartError::NoSpace { .. }) => {}
+                other => other?,
+            }
         }
         Ok(directory)
     }

@@ -462,10 +462,17 @@ impl ReplicaHandle {
                  one-member cluster from its data directory with `kvorum restore`)"
             ),
             0 => "etcdserver: no leader".to_owned(),
-            _ => format!(
-                "kvorum: this member is catching up after its start: {} of {} entries applied",
-                status.applied, status.commit
-            ),
+            _ => {
+                // A member that is not ready returns no status, so this is where a full disk shows.
+                let remedy = self.0.noted.get(Condition::DiskFull).pop();
+                let obstacle = remedy.map(|remedy| format!("; {}", Condition::DiskFull.with(remedy)));
+                format!(
+                    "kvorum: this member is catching up after its start: {} of {} entries applied{}",
+                    status.applied,
+                    status.commit,
+                    obstacle.unwrap_or_default()
+                )
+            }
         }
     }
 

@@ -26,10 +26,7 @@ impl Need {
     fn remedy(&self, shortage: Shortage) -> String {
         let advice = match shortage {
             Shortage::Bytes => "delete keys and run `kvorum compact REVISION`, or add space",
-            Shortage::Reserve => {
-                "the reserve is used up, so deleting keys may free nothing: add space, or use `kvorum member replace NAME` if \
-                 the other members have a quorum and space"
-            }
+            Shortage::Reserve => "the reserve is used up, so deleting keys may free nothing: add space",
             Shortage::Quota { shown_bytes } => {
                 return format!(
                     "the file system refuses writes to {} although it shows {} as free; raise its quota for this user, project or \

@@ -262,6 +262,12 @@ async fn start_twice_with_small_disk_at(member: &mut Member, dir: &Path, mebibyt
 }
 
 async fn kill_and_await_second_start(member: &mut Member) {
+    kill_first_process(member).await;
+    member.wait_for_status().await;
+}
+
+/// Returns when the second process has locked the directory.
+async fn kill_first_process(member: &Member) {
     let lock = format!("/proc/{}/root{}/lock", member.pid(), member.data_dir.display());
     let holder = || fs::read_to_string(&lock).unwrap();
     let first = holder();
@@ -271,7 +277,6 @@ async fn kill_and_await_second_start(member: &mut Member) {
         (holder() != first).then_some(())
     })
     .await;
-    member.wait_for_status().await;
 }
 
 /// Started with a full disk, a member serves what it has, refuses writes, and goes on when there is space.
@@ -358,11 +363,17 @@ async fn the_end_of_a_lease_waits_for_space_through_a_restart() {
     fill_up(&disk.join("filler"));
     fs::remove_file(disk.join("gap")).unwrap();
 
-    let revocation = tokio::spawn(async move { client.lease_revoke(lease).await });
+    tokio::spawn(async move { client.lease_revoke(lease).await });
     wait_until_out_of_space(&member).await;
+    eventually("the end of the lease is committed", PATIENCE, async || {
+        member
+            .status()
+            .await
+            .filter(|status| status.commit_index > status.applied_index)
+    })
+    .await;
     assert_eq!(member.local_records("k").await.len(), 6000);
-    revocation.abort();
-    kill_and_await_second_start(&mut member).await;
+    kill_first_process(&member).await;
     wait_until_out_of_space(&member).await;
 
     fs::remove_file(disk.join("filler")).unwrap();
@@ -377,9 +388,10 @@ async fn the_end_of_a_lease_waits_for_space_through_a_restart() {
 
 async fn wait_until_out_of_space(member: &Member) {
     eventually("the member asks for space", PATIENCE, async || {
-        let mut errors = member.status().await?.errors.into_iter();
-        errors
-            .find(|error| error.contains(" MiB must be free in ") && error.contains("the reserve is used up"))
+        let mut status = command(["status", "--endpoints", &member.client]);
+        let output = status.output().await.unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        (text.contains(" MiB must be free in ") && text.contains("the reserve is used up")).then_some(())
     })
     .await;
 }

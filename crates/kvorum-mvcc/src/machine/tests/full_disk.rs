@@ -11,7 +11,7 @@ use kvorum_store::{Batch, MemView, Store, StoreError, View};
 use super::limited::{all_keys, delete_all, filled, limit};
 use super::*;
 use crate::follow::{SiteStep, Step};
-use crate::site::Order;
+use crate::site::{Feed, Order};
 use crate::{FEATURE_LEVEL, Reader};
 
 /// A store that finds its disk full at the first attempt of each operation.
