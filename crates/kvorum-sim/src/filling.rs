@@ -11,6 +11,7 @@ mod keys;
 use std::collections::BTreeMap;
 
 use kvorum_model::{Command, Error, Revision};
+use kvorum_node::space::StoreSpace;
 use kvorum_raft::{MemberId, Micros};
 
 use self::keys::{FOLDERS, Keys, LEASE};
@@ -46,6 +47,8 @@ pub enum SpaceBug {
     DeletionsUnchecked,
     /// The reserve has no room for the ends of leases.
     NoRoomForLeases,
+    /// The purge that would free the log's segments stays queued behind a write that needs them.
+    PurgeWaitsForWrites,
 }
 
 /// Runs the world of this seed, in which the disks fill up.
@@ -95,11 +98,11 @@ impl Operator {
         env.calm = true;
         env.profile.value_bytes_max = SCALE.mib(1);
         env.profile.retain_bytes_max = SCALE.mib(64);
-        let capacity_min = SCALE.mib(env.random.between(600, 1100));
+        let capacity_min = SCALE.mib(env.random.between(560, 800));
         env.disks = Some(DiskPlan {
             capacity_min,
             capacity_max: capacity_min + SCALE.mib(*env.random.pick(&[0, 30, 300])),
-            quota_bytes: SCALE.mib(*env.random.pick(&[0, 0, 0, 250])),
+            quota_bytes: SCALE.mib(*env.random.pick(&[0, 0, 0, 100])),
             bug,
         });
         env.schedule(3 * SECOND, Event::Turn { client: 0 });
@@ -208,6 +211,7 @@ impl Operator {
             Answer::NotApplied
                 if self.stage == Stage::Fill && env.now > self.squeezed_until + SECOND && is_full(hosts) =>
             {
+                check_quota(env, hosts);
                 if env.random.one_in(4) {
                     self.squeeze(env, hosts);
                 }
@@ -347,6 +351,20 @@ fn is_full(hosts: &Hosts) -> bool {
         .map(space_of)
         .filter(|space| space.is_full || space.is_at_quota());
     full.count() > hosts.len() / 2
+}
+
+/// Checks that the quota has stopped the puts before the stores reached twice its size, unless the end of the lease has added to them.
+fn check_quota(env: &mut Env, hosts: &Hosts) {
+    let quota_bytes = env.disks.map_or(0, |plan| plan.quota_bytes);
+    for process in processes(hosts).filter(|process| !process.machine().leases().is_empty()) {
+        let bytes = process.machine().store().upkeep().bytes_in_use;
+        if quota_bytes > 0 && bytes > 2 * quota_bytes {
+            env.fail(format!(
+                "member {} has {bytes} bytes, and a quota of {quota_bytes}",
+                process.id
+            ));
+        }
+    }
 }
 
 fn restart(env: &mut Env, host: &mut Host) {

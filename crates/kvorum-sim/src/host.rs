@@ -346,6 +346,9 @@ impl Host {
             StateMachine::resume(store, machine_options(feature_level))
         };
         let machine = opened.map_err(|error| RecoveryError::Start(error.to_string()))?;
+        if machine.store().unflushed_batches() > 0 {
+            env.fail(format!("member {} needs disk space for its start", self.id));
+        }
         let (wal, recovered) = open_log(env, &disk, &self.identity(), &stored_base(&machine)?)?;
         let (applied, report) = (machine.applied(), &recovered.report);
         env.note(format_args!(

@@ -13,6 +13,7 @@ use crate::bugs::Bug;
 use crate::clients::Answer;
 use crate::damage::Rot;
 use crate::env::{Env, Event, ProcessEvent};
+use crate::filling::SpaceBug;
 use crate::marks::Mark;
 use crate::process::Process;
 use crate::trials::Trial;
@@ -187,6 +188,7 @@ impl Process {
     /// Tries a full disk again.
     pub(crate) fn log_retry(&mut self, env: &mut Env) {
         if !self.log_taken.is_empty() {
+            self.purge_early(env);
             return self.log_done(env);
         }
         if !self.log_busy && self.log_exhausted {
@@ -200,6 +202,27 @@ impl Process {
                 }
                 Err(error) => env.fail(format!("member {}: the log fails: {error}", self.id)),
             }
+        }
+    }
+
+    /// Lets the newest purge overtake the writes that wait for space, but no snapshot.
+    fn purge_early(&mut self, env: &mut Env) {
+        if self.excused || env.has_space_bug(SpaceBug::PurgeWaitsForWrites) {
+            return;
+        }
+        self.limit_log();
+        let mut newest = None;
+        for work in self.log_taken.iter().chain(&self.log) {
+            match work {
+                LogWork::Persist(persist) if persist.snapshot.is_some() => break,
+                LogWork::Persist(_) => {}
+                LogWork::Purge(base) => newest = Some(base),
+            }
+        }
+        if let Some(base) = newest
+            && let Err(error) = self.replica.log.purge(base)
+        {
+            env.fail(format!("member {}: the log fails: {error}", self.id));
         }
     }
 

@@ -43,6 +43,38 @@ pub(crate) struct FetchWork {
     pub(crate) bytes_max: usize,
 }
 
+/// The writer's work, in order.
+struct WorkQueue<'a> {
+    received: VecDeque<LogWork>,
+    channel: &'a Receiver<LogWork>,
+}
+
+impl WorkQueue<'_> {
+    fn recv_timeout(&mut self, timeout: Duration) -> Result<LogWork, RecvTimeoutError> {
+        self.received
+            .pop_front()
+            .map_or_else(|| self.channel.recv_timeout(timeout), Ok)
+    }
+
+    /// The newest queued purge that may run before the `blocked` writes. A purge covers only applied entries, and those are durable
+    /// already, unless they came with a snapshot. The purge stays queued, and does nothing the second time.
+    fn early_purge(&mut self, blocked: &VecDeque<Persist>) -> Option<&SnapshotMeta> {
+        self.received.extend(self.channel.try_iter());
+        if blocked.iter().any(|persist| persist.snapshot.is_some()) {
+            return None;
+        }
+        let mut newest = None;
+        for work in &self.received {
+            match work {
+                LogWork::Persist(persist) if persist.snapshot.is_some() => break,
+                LogWork::Purge(base) => newest = Some(base),
+                _ => {}
+            }
+        }
+        newest
+    }
+}
+
 /// Runs the writer until [`LogWork::Stop`] or an error.
 ///
 /// # Errors
@@ -55,33 +87,63 @@ pub(crate) fn run_writer<D: Disk>(
     space: &SpaceWatch,
     metrics: &Arc<LogMetrics>,
 ) -> Result<(), WalError> {
+    let work = &mut WorkQueue {
+        received: VecDeque::new(),
+        channel: work,
+    };
     let mut exhausted = false;
     loop {
-        let mut waiting = match work.recv_timeout(SPACE_RETRY) {
-            Ok(first) => vec![first],
-            Err(RecvTimeoutError::Timeout) => Vec::new(),
+        match work.recv_timeout(SPACE_RETRY) {
+            Ok(first) => work.received.push_front(first),
+            Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return Ok(()),
-        };
-        waiting.extend(work.try_iter().take(WRITES_MAX));
+        }
+        work.received.extend(work.channel.try_iter().take(WRITES_MAX));
         let mut persists = VecDeque::new();
-        for item in waiting {
+        while let Some(item) = work.received.pop_front() {
             match item {
                 LogWork::Persist(persist) => persists.push_back(persist),
-                LogWork::Purge(base) => {
-                    write(&mut log, &mut persists, inbox, space, &mut exhausted, metrics)?;
-                    fatal_to_replica(log.purge(&base), inbox)?;
+                LogWork::Purge(base) if persists.is_empty() => fatal_to_replica(log.purge(&base), inbox)?,
+                // The purge stays queued during the writes before it, which may need the space that it frees.
+                LogWork::Purge(_) => {
+                    work.received.push_front(item);
+                    write(
+                        &mut log,
+                        &mut persists,
+                        work,
+                        inbox,
+                        space,
+                        &mut exhausted,
+                        metrics,
+                    )?;
                 }
                 LogWork::Abandon { segment } => match log.wal().abandon(segment) {
                     Err(WalError::NoSpace { .. }) => {}
                     result => fatal_to_replica(result, inbox)?,
                 },
                 LogWork::Stop => {
-                    write(&mut log, &mut persists, inbox, space, &mut exhausted, metrics)?;
+                    write(
+                        &mut log,
+                        &mut persists,
+                        work,
+                        inbox,
+                        space,
+                        &mut exhausted,
+                        metrics,
+                    )?;
                     return log.close();
                 }
             }
         }
-        write(&mut log, &mut persists, inbox, space, &mut exhausted, metrics)?;
+        write(
+            &mut log,
+            &mut persists,
+            work,
+            inbox,
+            space,
+            &mut exhausted,
+            metrics,
+        )?;
         metrics.note_stats(&log.wal().stats());
         if space.needs_log_spare() {
             fatal_to_replica(log.wal().release_spare(), inbox)?;
@@ -106,6 +168,7 @@ pub(crate) fn run_writer<D: Disk>(
                 LogWork::Persist(persist) => write(
                     &mut log,
                     &mut [persist].into(),
+                    work,
                     inbox,
                     space,
                     &mut exhausted,
@@ -123,7 +186,7 @@ pub(crate) fn run_writer<D: Disk>(
 /// If work arrives first, returns that work. `try_at` keeps the time of the next attempt for the next call.
 fn retry_claim<D: Disk>(
     log: &mut LogDriver<D>,
-    work: &Receiver<LogWork>,
+    work: &mut WorkQueue<'_>,
     inbox: &InputSender,
     space: &SpaceWatch,
     exhausted: &mut bool,
@@ -150,6 +213,7 @@ fn retry_claim<D: Disk>(
 fn write<D: Disk>(
     log: &mut LogDriver<D>,
     persists: &mut VecDeque<Persist>,
+    work: &mut WorkQueue<'_>,
     inbox: &InputSender,
     space: &SpaceWatch,
     exhausted: &mut bool,
@@ -173,6 +237,10 @@ fn write<D: Disk>(
                     space.report(Part::Log, true);
                 }
                 std::thread::park_timeout(SPACE_RETRY);
+                // Otherwise the write could wait for ever for segments that the purge behind it would free.
+                if let Some(base) = work.early_purge(persists) {
+                    fatal_to_replica(log.purge(base), inbox)?;
+                }
             }
             Err(error) => return fatal_to_replica(Err(error), inbox),
         }
