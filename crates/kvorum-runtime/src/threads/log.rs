@@ -81,168 +81,153 @@ impl WorkQueue<'_> {
 /// Fails if the log cannot be written, purged or closed. A write to a full disk is retried instead. Unless the error
 /// comes from closing the log, the replica also receives `Input::PersistFailed`.
 pub(crate) fn run_writer<D: Disk>(
-    mut log: LogDriver<D>,
+    log: LogDriver<D>,
     work: &Receiver<LogWork>,
     inbox: &InputSender,
     space: &SpaceWatch,
     metrics: &Arc<LogMetrics>,
 ) -> Result<(), WalError> {
-    let work = &mut WorkQueue {
+    let work = WorkQueue {
         received: VecDeque::new(),
         channel: work,
     };
-    let mut exhausted = false;
-    loop {
-        match work.recv_timeout(SPACE_RETRY) {
-            Ok(first) => work.received.push_front(first),
-            Err(RecvTimeoutError::Timeout) => {}
-            Err(RecvTimeoutError::Disconnected) => return Ok(()),
-        }
-        work.received.extend(work.channel.try_iter().take(WRITES_MAX));
-        let mut persists = VecDeque::new();
-        while let Some(item) = work.received.pop_front() {
-            match item {
-                LogWork::Persist(persist) => persists.push_back(persist),
-                LogWork::Purge(base) if persists.is_empty() => fatal_to_replica(log.purge(&base), inbox)?,
-                // The purge stays queued during the writes before it, which may need the space that it frees.
-                LogWork::Purge(_) => {
-                    work.received.push_front(item);
-                    write(
-                        &mut log,
-                        &mut persists,
-                        work,
-                        inbox,
-                        space,
-                        &mut exhausted,
-                        metrics,
-                    )?;
-                }
-                LogWork::Abandon { segment } => match log.wal().abandon(segment) {
-                    Err(WalError::NoSpace { .. }) => {}
-                    result => fatal_to_replica(result, inbox)?,
-                },
-                LogWork::Stop => {
-                    write(
-                        &mut log,
-                        &mut persists,
-                        work,
-                        inbox,
-                        space,
-                        &mut exhausted,
-                        metrics,
-                    )?;
-                    return log.close();
-                }
-            }
-        }
-        write(
-            &mut log,
-            &mut persists,
-            work,
-            inbox,
-            space,
-            &mut exhausted,
-            metrics,
-        )?;
-        metrics.note_stats(&log.wal().stats());
-        if space.needs_log_spare() {
-            fatal_to_replica(log.wal().release_spare(), inbox)?;
-        }
-        // Reports whether the disk is too full to preallocate a segment. In that state, the log can still use its
-        // existing segments, but the replica must reject requests that need more space.
-        while exhausted != (log.wal().space() == Space::Exhausted) {
-            exhausted = !exhausted;
-            space.report(Part::Log, exhausted);
-        }
-        if !exhausted {
-            // The next segment is preallocated here, between two batches, and not during an append.
-            fatal_to_replica(log.wal().prepare_next(), inbox)?;
-        }
-        // Retries the preallocation on a timer. The retry cannot wait for the next write, because the member rejects
-        // writes while the disk is full.
-        let mut try_at = Instant::now() + SPACE_RETRY;
-        while exhausted
-            && let Some(next) = retry_claim(&mut log, work, inbox, space, &mut exhausted, &mut try_at)?
-        {
-            match next {
-                LogWork::Persist(persist) => write(
-                    &mut log,
-                    &mut [persist].into(),
-                    work,
-                    inbox,
-                    space,
-                    &mut exhausted,
-                    metrics,
-                )?,
-                LogWork::Purge(base) => fatal_to_replica(log.purge(&base), inbox)?,
-                LogWork::Abandon { .. } => {}
-                LogWork::Stop => return log.close(),
-            }
-        }
-    }
+    let writer = LogWriter {
+        log,
+        work,
+        inbox,
+        space,
+        metrics,
+        is_exhausted: false,
+    };
+    writer.run()
 }
 
-/// Tries to preallocate a log segment at `try_at`, then every [`SPACE_RETRY`]. Returns `None` on success.
-/// If work arrives first, returns that work. `try_at` keeps the time of the next attempt for the next call.
-fn retry_claim<D: Disk>(
-    log: &mut LogDriver<D>,
-    work: &mut WorkQueue<'_>,
-    inbox: &InputSender,
-    space: &SpaceWatch,
-    exhausted: &mut bool,
-    try_at: &mut Instant,
-) -> Result<Option<LogWork>, WalError> {
-    loop {
-        let left = try_at.saturating_duration_since(Instant::now());
-        if !left.is_zero() {
-            match work.recv_timeout(left) {
-                Ok(next) => return Ok(Some(next)),
-                Err(RecvTimeoutError::Disconnected) => return Ok(Some(LogWork::Stop)),
+struct LogWriter<'a, D: Disk> {
+    log: LogDriver<D>,
+    work: WorkQueue<'a>,
+    inbox: &'a InputSender,
+    space: &'a SpaceWatch,
+    metrics: &'a LogMetrics,
+    /// Whether the disk is too full to preallocate a segment. The log can then still use its existing segments, but the replica
+    /// must reject requests that need more space.
+    is_exhausted: bool,
+}
+
+impl<D: Disk> LogWriter<'_, D> {
+    fn run(mut self) -> Result<(), WalError> {
+        loop {
+            match self.work.recv_timeout(SPACE_RETRY) {
+                Ok(first) => self.work.received.push_front(first),
                 Err(RecvTimeoutError::Timeout) => {}
+                Err(RecvTimeoutError::Disconnected) => return Ok(()),
             }
-        }
-        *try_at = Instant::now() + SPACE_RETRY;
-        if fatal_to_replica(log.wal().retry_claim(), inbox)? == Space::Healthy {
-            *exhausted = false;
-            space.report(Part::Log, false);
-            return Ok(None);
-        }
-    }
-}
+            self.work
+                .received
+                .extend(self.work.channel.try_iter().take(WRITES_MAX));
+            let mut persists = VecDeque::new();
+            while let Some(item) = self.work.received.pop_front() {
+                match item {
+                    LogWork::Persist(persist) => persists.push_back(persist),
+                    LogWork::Purge(base) if persists.is_empty() => {
+                        fatal_to_replica(self.log.purge(&base), self.inbox)?
+                    }
+                    // The purge stays queued during the writes before it, which may need the space that it frees.
+                    LogWork::Purge(_) => {
+                        self.work.received.push_front(item);
+                        self.write(&mut persists)?;
+                    }
+                    LogWork::Abandon { segment } => match self.log.wal().abandon(segment) {
+                        Err(WalError::NoSpace { .. }) => {}
+                        result => fatal_to_replica(result, self.inbox)?,
+                    },
+                    LogWork::Stop => {
+                        self.write(&mut persists)?;
+                        return self.log.close();
+                    }
+                }
+            }
+            self.write(&mut persists)?;
+            self.metrics.note_stats(&self.log.wal().stats());
+            self.tend_segments()?;
 
-fn write<D: Disk>(
-    log: &mut LogDriver<D>,
-    persists: &mut VecDeque<Persist>,
-    work: &mut WorkQueue<'_>,
-    inbox: &InputSender,
-    space: &SpaceWatch,
-    exhausted: &mut bool,
-    metrics: &LogMetrics,
-) -> Result<(), WalError> {
-    if persists.is_empty() {
-        return Ok(());
+            // Retries the preallocation on a timer. The retry cannot wait for the next write, because the member rejects
+            // writes while the disk is full.
+            let mut try_at = Instant::now() + SPACE_RETRY;
+            while self.is_exhausted
+                && let Some(next) = self.retry_claim(&mut try_at)?
+            {
+                match next {
+                    LogWork::Persist(persist) => self.write(&mut [persist].into())?,
+                    LogWork::Purge(base) => fatal_to_replica(self.log.purge(&base), self.inbox)?,
+                    LogWork::Abandon { .. } => {}
+                    LogWork::Stop => return self.log.close(),
+                }
+            }
+        }
     }
-    metrics.note_writes(persists.iter());
-    let started = Instant::now();
-    loop {
-        match log.write(persists) {
-            Ok(seq) => {
-                metrics.note_batch(started.elapsed());
-                inbox(Input::Persisted(seq));
-                return Ok(());
-            }
-            Err(WalError::NoSpace { .. }) => {
-                if !*exhausted {
-                    *exhausted = true;
-                    space.report(Part::Log, true);
+
+    /// Releases or preallocates segments between two batches, so that no append has to.
+    fn tend_segments(&mut self) -> Result<(), WalError> {
+        if self.space.needs_log_spare() {
+            fatal_to_replica(self.log.wal().release_spare(), self.inbox)?;
+        }
+        let space = self.log.wal().space();
+        self.set_exhausted(space == Space::Exhausted);
+        if !self.is_exhausted {
+            fatal_to_replica(self.log.wal().prepare_next(), self.inbox)?;
+        }
+        Ok(())
+    }
+
+    /// Tries to preallocate a log segment at `try_at`, then every [`SPACE_RETRY`]. Returns `None` on success.
+    /// If work arrives first, returns that work. `try_at` keeps the time of the next attempt for the next call.
+    fn retry_claim(&mut self, try_at: &mut Instant) -> Result<Option<LogWork>, WalError> {
+        loop {
+            let left = try_at.saturating_duration_since(Instant::now());
+            if !left.is_zero() {
+                match self.work.recv_timeout(left) {
+                    Ok(next) => return Ok(Some(next)),
+                    Err(RecvTimeoutError::Disconnected) => return Ok(Some(LogWork::Stop)),
+                    Err(RecvTimeoutError::Timeout) => {}
                 }
-                std::thread::park_timeout(SPACE_RETRY);
-                // Otherwise the write could wait for ever for segments that the purge behind it would free.
-                if let Some(base) = work.early_purge(persists) {
-                    fatal_to_replica(log.purge(base), inbox)?;
-                }
             }
-            Err(error) => return fatal_to_replica(Err(error), inbox),
+            *try_at = Instant::now() + SPACE_RETRY;
+            if fatal_to_replica(self.log.wal().retry_claim(), self.inbox)? == Space::Healthy {
+                self.set_exhausted(false);
+                return Ok(None);
+            }
+        }
+    }
+
+    fn write(&mut self, persists: &mut VecDeque<Persist>) -> Result<(), WalError> {
+        if persists.is_empty() {
+            return Ok(());
+        }
+        self.metrics.note_writes(persists.iter());
+        let started = Instant::now();
+        loop {
+            match self.log.write(persists) {
+                Ok(seq) => {
+                    self.metrics.note_batch(started.elapsed());
+                    (self.inbox)(Input::Persisted(seq));
+                    return Ok(());
+                }
+                Err(WalError::NoSpace { .. }) => {
+                    self.set_exhausted(true);
+                    std::thread::park_timeout(SPACE_RETRY);
+                    // Otherwise the write could wait for ever for segments that the purge behind it would free.
+                    if let Some(base) = self.work.early_purge(persists) {
+                        fatal_to_replica(self.log.purge(base), self.inbox)?;
+                    }
+                }
+                Err(error) => return fatal_to_replica(Err(error), self.inbox),
+            }
+        }
+    }
+
+    fn set_exhausted(&mut self, is_exhausted: bool) {
+        if std::mem::replace(&mut self.is_exhausted, is_exhausted) != is_exhausted {
+            self.space.report(Part::Log, is_exhausted);
         }
     }
 }
