@@ -399,14 +399,16 @@ fn own_etcdctl(dir: &Path) -> PathBuf {
 #[tokio::test]
 #[ignore = "needs the reference: tools/etcd-diff/run"]
 async fn etcdctl_says_the_same() {
-    let cluster = Cluster::start(1, &[]).await;
+    // etcdctl gives a login two seconds, which a busy machine can spend on a hash of the default cost.
+    let cheap_hashes = "--bcrypt-cost=4";
+    let cluster = Cluster::start(1, &[cheap_hashes]).await;
     let dir = cluster.dir.path();
     let other_dir = tempfile::tempdir_in(dir).unwrap();
-    let mut other = Member::new("n1", other_dir.path(), &[]);
+    let mut other = Member::new("n1", other_dir.path(), &[cheap_hashes]);
     other.start();
     other.wait_for_status().await;
     other.client().get("ready").await.unwrap();
-    let etcd = Reference::start(&["--name=n1"]).await;
+    let etcd = Reference::start(&["--name=n1", cheap_hashes]).await;
     let reference = Side::of(tool("etcd-ref-ctl"), &etcd.client, dir, "reference").await;
     let served = Side::of(tool("etcd-ref-ctl"), &cluster.members[0].client, dir, "served").await;
     let own = Side::of(own_etcdctl(dir), &other.client, dir, "own").await;
