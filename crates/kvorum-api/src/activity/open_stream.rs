@@ -9,7 +9,6 @@ use crate::mutex::lock;
 /// What all streams of one connection hold together.
 #[derive(Debug, Default)]
 pub(super) struct ConnectionTotals {
-    streams: AtomicUsize,
     watchers: AtomicUsize,
 }
 
@@ -23,7 +22,6 @@ pub(crate) struct OpenStream {
 
 impl OpenStream {
     pub(super) fn new(connection: Arc<ConnectionTotals>, ledger: &Ledger, client: &Arc<str>) -> Self {
-        connection.streams.fetch_add(1, Ordering::Relaxed);
         OpenStream {
             connection,
             stream: Mutex::new(ledger.claim(Resource::Streams, client, "", 1)),
@@ -49,10 +47,6 @@ impl OpenStream {
         }
     }
 
-    pub fn streams_of_connection(&self) -> usize {
-        self.connection.streams.load(Ordering::Relaxed)
-    }
-
     pub fn watchers_of_connection(&self) -> usize {
         self.connection.watchers.load(Ordering::Relaxed)
     }
@@ -61,6 +55,5 @@ impl OpenStream {
 impl Drop for OpenStream {
     fn drop(&mut self) {
         self.set_watchers(0);
-        self.connection.streams.fetch_sub(1, Ordering::Relaxed);
     }
 }

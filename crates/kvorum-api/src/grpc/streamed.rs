@@ -45,9 +45,6 @@ impl Core {
         open: impl Future<Output = Result<S, Status>>,
     ) -> Result<Response<Streamed<S>>, Status> {
         let call = self.metrics.begin_call(method);
-        if let Err(status) = self.leave_room_for_requests() {
-            return call.end(Err(status));
-        }
         let answers = match open.await {
             Ok(answers) => answers,
             Err(status) => return call.end(Err(status)),
@@ -66,20 +63,6 @@ impl Core {
             _open: Some(trace::stream()),
             is_over: false,
         }))
-    }
-
-    /// At HTTP/2's limit, a client queues its requests without any error. So a stream, which may never end, does not get the
-    /// last place of a connection, unless that is the only one.
-    fn leave_room_for_requests(&self) -> Result<(), Status> {
-        let streams_max = self.options.etcd.streams_max as usize;
-        if trace::stream().streams_of_connection() < streams_max.max(2) {
-            return Ok(());
-        }
-        self.reads.memory().note_refusal();
-        Err(Status::resource_exhausted(format!(
-            "{}: this connection has reached --max-concurrent-streams={streams_max}; close unused streams, or raise the limit",
-            ReadError::Overloaded
-        )))
     }
 
     /// Ends a unary `call` when the last of `pieces` is taken, or with their first error.

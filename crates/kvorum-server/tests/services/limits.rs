@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use kvorum_port::HttpLimits;
 use kvorum_proto::etcdserverpb::watch_request::RequestUnion;
 use kvorum_proto::etcdserverpb::{self as pb, kv_client::KvClient, watch_client::WatchClient};
 use tonic::transport::Channel;
@@ -84,5 +85,26 @@ async fn a_client_that_leaks_streams_is_refused_and_can_still_write() {
     let other = server.channel().await;
     for _ in 0..20 {
         streams.push(half_closed(&other, vec![create("a")]).await.unwrap());
+    }
+}
+
+/// A proxy opens another connection only when the present one is full.
+#[tokio::test]
+async fn streams_can_fill_a_connection_to_the_limit_of_http2() {
+    const STREAMS_MAX: u32 = 3;
+    let server = Server::with(Setting {
+        limits: HttpLimits {
+            streams_max: STREAMS_MAX,
+            ..HttpLimits::default()
+        },
+        configure: Box::new(|options| options.etcd.streams_max = STREAMS_MAX),
+        ..Setting::default()
+    });
+    let proxy = server.channel().await;
+    let mut streams = Vec::new();
+    for _ in 0..STREAMS_MAX {
+        let mut stream = half_closed(&proxy, vec![create("a")]).await.unwrap();
+        assert!(next(&mut stream).await.unwrap().created);
+        streams.push(stream);
     }
 }
