@@ -7,7 +7,7 @@
 //! | long answers of JSON streams, each of which is one HTTP chunk | half of that | streams wait |
 //! | watch events in the hub, and those on their way out | a quarter of that, each | watchers lag |
 //! | requests in progress, beyond the first few of a connection | three quarters of that | the connections with the most are refused |
-//! | unlocks and revocations beyond the share of their connection | 1/128 of that | they are refused |
+//! | renewals, unlocks and revocations that the row above refuses, beyond the first few | 1/32 of that | the same |
 //! | request bodies and writes; the callers' copies of them | `write-bytes-max` ([`crate::memory::write_budget`]), each | writes are refused |
 //! | connections | `connections-max` | idle connections are closed |
 //!
@@ -30,7 +30,6 @@ pub(crate) use self::sending::Holders;
 pub use self::sending::{PIECE_BYTES, WholeFrames};
 use crate::limits::is_within_share;
 use crate::memory::budget::{Budget, Reserved};
-use crate::methods::{MethodInfo, Shape};
 
 /// Memory of a request in progress: its task, its state in the HTTP library, and one piece of its response.
 const CALL_BYTES: usize = 8 * 1024;
@@ -52,7 +51,7 @@ struct Budgets {
     chunks: Budget,
     events: Budget,
     calls: Budget,
-    /// For the urgent unary calls that get nothing from `calls`.
+    /// For the urgent calls that get nothing from `calls`.
     urgent: Budget,
     refused: Counter,
 }
@@ -67,7 +66,7 @@ impl ClientMemory {
             chunks: Budget::new(bytes / 2),
             events: Budget::new(bytes / 4),
             calls: Budget::new(bytes / 4 * 3),
-            urgent: Budget::new(bytes / 128),
+            urgent: Budget::new(bytes / 32),
             refused: Counter::default(),
         }))
     }
@@ -97,37 +96,14 @@ impl ClientMemory {
     }
 
     /// Counts a request in progress; `None` if there are too many. `open` counts those of its connection.
-    pub(crate) fn admit(&self, open: &Arc<AtomicUsize>, method: Option<&MethodInfo>) -> Option<Admitted> {
-        let mut admitted = Admitted(open.clone(), None);
-        let held = open.fetch_add(1, Ordering::Relaxed);
-        if held >= CALLS_PER_CONNECTION {
-            let calls = &self.0.calls;
-            let is_stream = method.is_some_and(|method| method.shape != Shape::Unary);
-            let is_urgent = method.is_some_and(|method| method.is_urgent);
-            let bytes = if is_stream { STREAM_BYTES } else { CALL_BYTES };
+    pub(crate) fn admit(&self, open: &Arc<AtomicUsize>, is_stream: bool) -> Option<Admitted> {
+        Admitted::within(&self.0.calls, open, is_stream)
+    }
 
-            // Streams stay open for long, so they must leave room for other requests. All must leave room for urgent ones.
-            let kept_bytes = match (is_urgent, is_stream) {
-                (false, true) => calls.max() / 8,
-                (false, false) => calls.max() / 32,
-                (true, true) => calls.max() / 64,
-                (true, false) => 0,
-            };
-            let free_bytes = calls.free().saturating_sub(kept_bytes);
-            if is_within_share(held * bytes, free_bytes) {
-                admitted.1 = calls.reserve(bytes);
-            }
-
-            // A share shrinks when other connections grow. If waiters for a lock fill it, only an unlock can end them.
-            if admitted.1.is_none() && is_urgent && !is_stream {
-                admitted.1 = self.0.urgent.reserve(bytes);
-            }
-            if admitted.1.is_none() {
-                self.note_refusal();
-                return None;
-            }
-        }
-        Some(admitted)
+    /// Gives an urgent call that [`Self::admit`] has refused a second chance, by the same rule. `open` counts only the calls
+    /// that were admitted here, so the watches and lock waiters of a connection never cost it a lease.
+    pub(crate) fn admit_urgent(&self, open: &Arc<AtomicUsize>, is_stream: bool) -> Option<Admitted> {
+        Admitted::within(&self.0.urgent, open, is_stream)
     }
 
     /// Counts the body of a response until it is sent. [`crate::grpc::routes`] does this for all responses; call it only for
@@ -198,6 +174,27 @@ impl ClientMemory {
 #[derive(Debug)]
 pub(crate) struct Admitted(Arc<AtomicUsize>, Option<Reserved>);
 
+impl Admitted {
+    /// Admits the first few requests of a connection, and further ones within its share of `budget`.
+    #[inline]
+    fn within(budget: &Budget, open: &Arc<AtomicUsize>, is_stream: bool) -> Option<Admitted> {
+        let mut admitted = Admitted(open.clone(), None);
+        let held = open.fetch_add(1, Ordering::Relaxed);
+        if held >= CALLS_PER_CONNECTION {
+            // Streams stay open for long, so they must leave room for other requests.
+            let (bytes, kept_bytes) = match is_stream {
+                true => (STREAM_BYTES, budget.max() / 8),
+                false => (CALL_BYTES, 0),
+            };
+            if !is_within_share(held * bytes, budget.free().saturating_sub(kept_bytes)) {
+                return None;
+            }
+            admitted.1 = Some(budget.reserve(bytes)?);
+        }
+        Some(admitted)
+    }
+}
+
 impl Drop for Admitted {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
@@ -208,50 +205,37 @@ impl Drop for Admitted {
 mod tests {
     use super::*;
 
-    fn fill(memory: &ClientMemory, open: &Arc<AtomicUsize>, name: &str) -> Vec<Admitted> {
-        let method = crate::methods::METHODS.iter().find(|method| method.name == name);
-        std::iter::from_fn(|| memory.admit(open, method)).collect()
-    }
+    const STREAMS: bool = true;
+    const UNARY: bool = false;
 
-    #[test]
-    fn urgent_calls_are_admitted_when_reads_have_used_up_the_memory() {
-        let memory = ClientMemory::new(Budget::new(RESPONSE_BYTES_MIN));
-        let _reads: Vec<_> = (0..20).map(|_| fill(&memory, &Arc::default(), "Range")).collect();
-        let open = Arc::default();
-        let [reads, renewals, unlocks] =
-            ["Range", "LeaseKeepAlive", "Unlock"].map(|name| fill(&memory, &open, name));
-        assert_eq!(reads.len(), CALLS_PER_CONNECTION);
-        assert!(!renewals.is_empty() && !unlocks.is_empty());
+    fn fill(budget: &Budget, open: &Arc<AtomicUsize>, is_stream: bool) -> Vec<Admitted> {
+        std::iter::from_fn(|| Admitted::within(budget, open, is_stream)).collect()
     }
 
     #[test]
     fn a_crowded_connection_is_refused_and_another_is_not() {
         let memory = ClientMemory::new(Budget::new(RESPONSE_BYTES_MIN));
         let (crowded, other) = (Arc::default(), Arc::default());
-        let fill = |open, name| fill(&memory, open, name);
-        let streams = fill(&crowded, "Watch");
+        let fill = |open, is_stream| fill(memory.calls(), open, is_stream);
+        let streams = fill(&crowded, STREAMS);
         assert_eq!(streams.len(), 1199);
-        assert!(fill(&other, "Watch").len() > 100);
+        assert!(fill(&other, STREAMS).len() > 100);
 
-        let calls = fill(&crowded, "Range");
-        assert!(calls.len() > 100 && fill(&other, "Range").len() > 100);
-        assert_eq!(fill(&other, "Watch").len(), CALLS_PER_CONNECTION);
+        let calls = fill(&crowded, UNARY);
+        assert!(calls.len() > 100 && fill(&other, UNARY).len() > 100);
+        assert_eq!(fill(&other, STREAMS).len(), CALLS_PER_CONNECTION);
         drop((streams, calls));
         assert_eq!((memory.0.calls.used(), crowded.load(Ordering::Relaxed)), (0, 0));
     }
 
     #[test]
-    fn connection_whose_waiters_exceed_its_share_can_still_unlock() {
+    fn connections_that_leak_renewal_streams_can_unlock_and_let_others_renew() {
         let memory = ClientMemory::new(Budget::new(RESPONSE_BYTES_MIN));
-        let crowded = Arc::default();
-        let _waiters = fill(&memory, &crowded, "Lock");
-        let _others = fill(&memory, &Arc::default(), "Lock");
+        let leaky: [Arc<AtomicUsize>; 20] = Default::default();
+        let _streams = leaky.each_ref().map(|open| fill(&memory.0.urgent, open, STREAMS));
 
-        for name in ["Unlock", "Resign", "LeaseRevoke"] {
-            assert_eq!(fill(&memory, &crowded, name).len(), 32, "{name}");
-        }
-        for name in ["Lock", "LeaseKeepAlive"] {
-            assert!(fill(&memory, &crowded, name).is_empty(), "{name}");
-        }
+        assert!(memory.admit_urgent(&leaky[0], STREAMS).is_none());
+        assert!(memory.admit_urgent(&leaky[0], UNARY).is_some());
+        assert!(memory.admit_urgent(&Arc::default(), STREAMS).is_some());
     }
 }

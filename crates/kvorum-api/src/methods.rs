@@ -54,7 +54,7 @@ pub struct MethodInfo {
     pub(crate) without_files: bool,
     /// Whether clients call the method to [resume](super::resuming) their streams.
     pub(crate) resumes: bool,
-    /// Whether a refusal can cost a lease or block a lock. Such a call may use memory that other calls leave free.
+    /// Whether a refusal can cost a lease or block a lock. Such calls have a reserve of memory.
     pub(crate) is_urgent: bool,
 }
 

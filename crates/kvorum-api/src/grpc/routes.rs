@@ -33,8 +33,8 @@ use crate::grpc::go_retry;
 use crate::grpc::received::Received;
 use crate::grpc::resuming::ResumingCall;
 use crate::grpc::service::{Service, Table};
-use crate::memory::ClientMemory;
 use crate::memory::write_budget::{Arriving, WriteBudget};
+use crate::memory::{Admitted, ClientMemory};
 use crate::methods::{MethodInfo, Shape, Start, Traced, describe};
 use crate::metrics::Metrics;
 #[allow(deprecated)]
@@ -353,6 +353,8 @@ pub struct Routes {
     listener: Arc<Listener>,
     /// The number of requests in progress.
     open: Arc<AtomicUsize>,
+    /// The number of urgent requests in progress beyond the share of the connection. `open` does not include them.
+    urgent: Arc<AtomicUsize>,
     /// The client of the connection, from its first request on.
     client: OnceLock<Arc<Client>>,
     /// Whether that client is etcd's Go client.
@@ -365,6 +367,7 @@ impl Clone for Routes {
         Routes {
             listener: self.listener.clone(),
             open: Arc::default(),
+            urgent: Arc::default(),
             client: OnceLock::new(),
             is_go_client: OnceLock::new(),
         }
@@ -507,6 +510,7 @@ impl RoutesBuilder {
         Routes {
             listener,
             open: Arc::default(),
+            urgent: Arc::default(),
             client: OnceLock::new(),
             is_go_client: OnceLock::new(),
         }
@@ -517,6 +521,25 @@ impl Routes {
     /// The names of the gRPC services.
     pub fn services(&self) -> impl Iterator<Item = &'static str> {
         self.listener.grpc.0.entries.iter().map(|entry| entry.name)
+    }
+
+    /// Admits a request beyond the share of its connection, if it calls an urgent method through gRPC or the JSON gateway.
+    #[cold]
+    fn admit_if_urgent(
+        &self,
+        memory: &ClientMemory,
+        request: &Request<Incoming>,
+        row: Option<&'static MethodInfo>,
+    ) -> Option<Admitted> {
+        let of_gateway = || {
+            let rest = self.listener.rest.as_ref()?;
+            match rest.asked(request.method().as_str(), request.uri().path())? {
+                HttpCall::Method(service, name) => Some(describe(service, name, false)),
+                HttpCall::Route(..) => None,
+            }
+        };
+        let method = row.or_else(of_gateway).filter(|method| method.is_urgent)?;
+        memory.admit_urgent(&self.urgent, method.shape != Shape::Unary)
     }
 
     /// Begins the trace of a request; `None` if it is not traced. Routes that access no data, such as `/metrics`, are not.
@@ -592,8 +615,10 @@ impl hyper::service::Service<Request<Incoming>> for Routes {
         let Some(memory) = memory.filter(|_| row.is_none_or(competes)) else {
             return self.audited(request, is_grpc, found);
         };
-        let Some(admitted) = memory.admit(&self.open, row) else {
-            let is_stream = row.is_some_and(|row| row.shape != Shape::Unary);
+        let is_stream = row.is_some_and(|row| row.shape != Shape::Unary);
+        let admitted = memory.admit(&self.open, is_stream);
+        let Some(admitted) = admitted.or_else(|| self.admit_if_urgent(memory, &request, row)) else {
+            memory.note_refusal();
             return Routed::Done(Some(match is_stream {
                 true => too_many_streams(self.open.load(Ordering::Relaxed)),
                 false => too_many_requests(is_grpc),

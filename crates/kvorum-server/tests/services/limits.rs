@@ -3,13 +3,17 @@
 use std::time::Duration;
 
 use kvorum_port::HttpLimits;
+use kvorum_proto::etcdserverpb::lease_client::LeaseClient;
 use kvorum_proto::etcdserverpb::watch_request::RequestUnion;
 use kvorum_proto::etcdserverpb::{self as pb, kv_client::KvClient, watch_client::WatchClient};
+use tokio_stream::StreamExt;
 use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
 
 use crate::etcd_kv::put;
 use crate::replica::{Server, Setting};
+
+const LEASE: i64 = 7;
 
 type Answers = Streaming<pb::WatchResponse>;
 
@@ -32,6 +36,13 @@ async fn half_closed(channel: &Channel, requests: Vec<RequestUnion>) -> Result<A
 async fn next(answers: &mut Answers) -> Option<pb::WatchResponse> {
     let next = tokio::time::timeout(Duration::from_secs(60), answers.message());
     next.await.expect("the stream answers or ends").unwrap()
+}
+
+/// Sends a renewal on a new stream, which stays open.
+async fn renewing(channel: &Channel) -> Result<Streaming<pb::LeaseKeepAliveResponse>, Status> {
+    let requests = tokio_stream::once(pb::LeaseKeepAliveRequest { id: LEASE }).chain(tokio_stream::pending());
+    let mut client = LeaseClient::new(channel.clone());
+    Ok(client.lease_keep_alive(requests).await?.into_inner())
 }
 
 fn small_server() -> Server {
@@ -64,7 +75,7 @@ async fn a_half_closed_stream_ends_only_when_it_has_no_watcher() {
 }
 
 #[tokio::test]
-async fn a_client_that_leaks_streams_is_refused_and_can_still_write() {
+async fn a_client_that_leaks_streams_is_refused_and_can_still_write_and_renew() {
     let server = small_server();
     let leaky = server.channel().await;
     let mut streams = Vec::new();
@@ -80,12 +91,21 @@ async fn a_client_that_leaks_streams_is_refused_and_can_still_write() {
     };
     assert_eq!(refusal.code(), Code::ResourceExhausted);
     assert!(refusal.message().contains("close unused streams"), "{refusal}");
-    KvClient::new(leaky).put(put("b", "1")).await.unwrap();
+    KvClient::new(leaky.clone()).put(put("b", "1")).await.unwrap();
 
     let other = server.channel().await;
     for _ in 0..20 {
         streams.push(half_closed(&other, vec![create("a")]).await.unwrap());
     }
+
+    // The share of the first connection shrinks further when another one takes all that it may, even of the reserve.
+    let mut renewals = Vec::new();
+    while let Ok(stream) = renewing(&other).await {
+        assert!(renewals.len() < 2000, "no stream is refused");
+        renewals.push(stream);
+    }
+    let mut answers = renewing(&leaky).await.unwrap();
+    assert_eq!(answers.message().await.unwrap().unwrap().id, LEASE);
 }
 
 /// A proxy opens another connection only when the present one is full.
