@@ -8,7 +8,8 @@
 //! | watch events in the hub, and those on their way out | a quarter of that, each | watchers lag |
 //! | requests in progress, beyond the first few of a connection | three quarters of that | the connections with the most are refused |
 //! | renewals, unlocks and revocations that the row above refuses, beyond the first few | 1/32 of that | the same |
-//! | request bodies and writes; the callers' copies of them | `write-bytes-max` ([`crate::memory::write_budget`]), each | writes are refused |
+//! | request bodies that are arriving | `write-bytes-max` | a connection's only one displaces others; the rest are refused |
+//! | writes; the callers' copies of them | `write-bytes-max` ([`crate::memory::write_budget`]), each | writes are refused |
 //! | connections | `connections-max` | idle connections are closed |
 //!
 //! The defaults of the three settings follow `memory-budget`. While memory is short, a response that holds some of it
@@ -16,6 +17,7 @@
 
 pub mod budget;
 mod sending;
+mod uploads;
 pub mod write_budget;
 pub(crate) mod write_queue;
 

@@ -7,8 +7,9 @@ use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::body::Incoming;
 use kvorum_api::core::{Core, WIRE_OVERHEAD_BYTES};
 use kvorum_api::grpc::context::Context;
-use kvorum_api::memory::write_budget::Arriving;
+use kvorum_api::memory::write_budget::{Arriving, discard_if_refused};
 use kvorum_proto::Outcome;
+use tokio::time::timeout_at;
 use tonic::Status;
 
 /// Maximum number of bytes that [`discard_body`] reads from the body of a rejected request.
@@ -93,16 +94,20 @@ pub(crate) async fn body_within(
     if http_body::Body::size_hint(&body).lower() > bytes_max as u64 {
         return Err(Failed::BodyTooLarge(bytes_max));
     }
-    let whole = Limited::new(Arriving::new(body, &core.writes), bytes_max).collect();
-    match tokio::time::timeout_at(context.deadline.into(), whole).await {
-        Ok(Ok(body)) => Ok(body.to_bytes()),
-        Ok(Err(error)) if error.is::<LengthLimitError>() => Err(Failed::BodyTooLarge(bytes_max)),
-        Ok(Err(error)) => Err(match error.downcast::<Status>() {
-            Ok(refused) => (*refused).into(),
-            Err(error) => Status::invalid_argument(format!("cannot read the body: {error}")).into(),
-        }),
-        Err(_) => Err(Status::deadline_exceeded("the body did not arrive in time").into()),
-    }
+    let mut body = Limited::new(Arriving::new(body, &core.writes), bytes_max);
+    let deadline = context.deadline.into();
+    let failure = match timeout_at(deadline, (&mut body).collect()).await {
+        Ok(Ok(whole)) => return Ok(whole.to_bytes()),
+        Ok(Err(error)) if error.is::<LengthLimitError>() => return Err(Failed::BodyTooLarge(bytes_max)),
+        Ok(Err(error)) => match error.downcast::<Status>() {
+            Ok(refused) => *refused,
+            Err(error) => Status::invalid_argument(format!("cannot read the body: {error}")),
+        },
+        Err(_) => Status::deadline_exceeded("the body did not arrive in time"),
+    };
+    // After the deadline, the client gets the response although it is still sending.
+    let _ = timeout_at(deadline, discard_if_refused(&mut body, failure.code())).await;
+    Err(failure.into())
 }
 
 #[cfg(test)]

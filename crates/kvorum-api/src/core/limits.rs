@@ -64,6 +64,12 @@ impl Core {
                 largest: largest(Resource::Streams),
             },
             Usage {
+                name: "upload-memory",
+                used: self.writes.used_by_uploads() as u64,
+                max: self.writes.max() as u64,
+                largest: None,
+            },
+            Usage {
                 name: "write-memory",
                 used: self.writes.used() as u64,
                 max: self.writes.max() as u64,

@@ -23,6 +23,7 @@ use crate::answering::too_large;
 use crate::context::header;
 use crate::grpc::received::Received;
 use crate::memory::PIECE_BYTES;
+use crate::memory::write_budget::discard_if_refused;
 
 /// gRPC's default limit on a received message, in bytes.
 const MESSAGE_BYTES_MAX: usize = 4 << 20;
@@ -51,8 +52,18 @@ pub(crate) async fn read_framed(
 ) -> Result<Bytes, Status> {
     refuse_compression(headers)?;
     let (mut received, mut is_complete) = (Bytes::new(), false);
-    while let Some(frame) = body.frame().await {
-        let Ok(data) = frame.map_err(Status::from_error)?.into_data() else {
+    let error = loop {
+        let frame = match body.frame().await {
+            Some(Ok(frame)) => frame,
+            Some(Err(error)) => break error,
+            None if is_complete => return Ok(received),
+            None => {
+                return Err(Status::internal(
+                    "grpc: the request ends before its message is complete",
+                ));
+            }
+        };
+        let Ok(data) = frame.into_data() else {
             continue;
         };
         if received.is_empty() {
@@ -65,13 +76,12 @@ pub(crate) async fn read_framed(
             received = joined.freeze();
         }
         is_complete = is_whole_message(&received, bytes_max.unwrap_or(MESSAGE_BYTES_MAX))?;
-    }
-    if !is_complete {
-        return Err(Status::internal(
-            "grpc: the request ends before its message is complete",
-        ));
-    }
-    Ok(received)
+    };
+    drop(received);
+    let failure = Status::from_error(error);
+    // Boxed, so that the future of a put stays small.
+    Box::pin(discard_if_refused(body, failure.code())).await;
+    Err(failure)
 }
 
 pub(crate) fn refuse_compression(headers: &HeaderMap) -> Result<(), Status> {

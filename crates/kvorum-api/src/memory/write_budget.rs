@@ -8,7 +8,8 @@
 //! caller gives up, and write sizes vary a thousandfold.
 //!
 //! A caller keeps its own copy of a write until the answer, which can come long after the log has the write. The queue of
-//! large writes counts these copies, up to the same size.
+//! large writes counts these copies, up to the same size. Bodies that are still [arriving](Arriving) have that size to
+//! themselves too, so a slow upload never keeps a complete write from the log.
 //!
 //! When the budget is exhausted, a small spare serves the connections that have few requests in progress.
 //!
@@ -21,13 +22,15 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
+use http_body_util::BodyExt;
 use kvorum_proto::Outcome;
 use tokio::time::Sleep;
-use tonic::Status;
+use tonic::{Code, Status};
 
 use crate::activity::trace;
 use crate::errors::WriteError;
 use crate::memory::budget::{Budget, Reserved};
+use crate::memory::uploads::{Upload, Uploads};
 use crate::memory::write_queue::{NoTurn, Turn, WriteQueue};
 use kvorum_metrics::{Counter, Exposition};
 
@@ -53,6 +56,7 @@ pub struct WriteBudget(Arc<Shared>);
 struct Shared {
     bytes: Budget,
     spare: Budget,
+    uploads: Uploads,
     queue: WriteQueue,
     refused: Counter,
 }
@@ -63,6 +67,7 @@ impl WriteBudget {
         WriteBudget(Arc::new(Shared {
             bytes: Budget::new(bytes_max),
             spare: Budget::new(bytes_max / BUDGET_PER_SPARE),
+            uploads: Uploads::new(bytes_max),
             queue: WriteQueue::new(bytes_max),
             refused: Counter::default(),
         }))
@@ -100,6 +105,11 @@ impl WriteBudget {
     /// The number of bytes that writes have reserved.
     pub fn used(&self) -> usize {
         self.0.bytes.used() + self.0.spare.used()
+    }
+
+    /// The number of bytes that arriving bodies have reserved.
+    pub(crate) fn used_by_uploads(&self) -> usize {
+        self.0.uploads.used()
     }
 
     /// The size of the budget without its spare, in bytes.
@@ -149,15 +159,16 @@ impl AsRef<[u8]> for Held {
 /// the budget with their first halves, and none would complete. A body does not wait for memory: its unread data would
 /// fill the HTTP/2 window of the connection and block the bodies that do have memory.
 ///
-/// If the budget runs out, the remaining data is read and discarded, and then the body fails with
-/// `etcdserver: too many requests`. Failing at once would reset the stream while the client is still sending. The
-/// HTTP/2 library counts each frame on a reset stream as an error, and closes the connection after too many.
+/// A body that gets no memory, or loses it to another connection, fails with `etcdserver: too many requests`. Its reader
+/// should then drop what it has read, and call [`discard_if_refused`].
 pub struct Arriving<B> {
     body: B,
     budget: WriteBudget,
-    /// `None` while the message is small enough to need no reservation.
-    reserved: Option<Reserved>,
+    /// `None` while the message is small enough to need no reservation, and after a refusal.
+    upload: Option<Box<Upload>>,
     received: usize,
+    /// The size of the whole body, as far as it is known.
+    expected: usize,
     /// Whether the body begins with gRPC's message prefix.
     is_message: bool,
     is_refused: bool,
@@ -171,8 +182,9 @@ impl<B> Arriving<B> {
         Arriving {
             body,
             budget: budget.clone(),
-            reserved: None,
+            upload: None,
             received: 0,
+            expected: 0,
             is_message: false,
             is_refused: false,
             pause: None,
@@ -199,35 +211,27 @@ impl<B: Body> Arriving<B> {
         }
     }
 
-    /// Reserves memory for newly received data. Returns false if the data does not fit the budget.
-    fn count(&mut self, data: &[u8]) -> bool {
-        let Shared {
-            bytes: budget,
-            refused,
-            ..
-        } = &*self.budget.0;
-        let announced = (self.received == 0).then(|| self.announced(data)).flatten();
-        self.received += data.len();
-        // A larger body exceeds the limit for requests, and gets that error from its reader.
-        let has_room = match announced.filter(|bytes| *bytes <= budget.max() / 2) {
-            Some(..=SMALL_MESSAGE_BYTES) => true,
-            Some(bytes) => {
-                self.reserved = budget
-                    .reserve_leaving_some(bytes - SMALL_MESSAGE_BYTES)
-                    .or_else(|| self.budget.reserve_spare(bytes));
-                self.reserved.is_some()
-            }
-            None if self.received <= SMALL_MESSAGE_BYTES => true,
-            None => {
-                let reserved = self.reserved.get_or_insert_with(|| budget.nothing());
-                let missing = (self.received - SMALL_MESSAGE_BYTES).saturating_sub(reserved.bytes());
-                missing == 0 || reserved.grow(missing)
-            }
-        };
-        if !has_room {
-            refused.add_one();
+    fn count(&mut self, data: &[u8]) {
+        if self.received == 0 {
+            self.expected = self.announced(data).unwrap_or(0);
         }
-        has_room
+        self.received += data.len();
+        self.expected = self.expected.max(self.received);
+    }
+
+    /// Reserves memory for a large body, or checks that it still has it.
+    fn keep_memory(&mut self, context: &mut Context<'_>) -> Result<(), BoxError> {
+        let Shared { uploads, refused, .. } = &*self.budget.0;
+        let upload = self
+            .upload
+            .get_or_insert_with(|| Box::new(uploads.begin(trace::connection())));
+        if upload.keep(self.expected - SMALL_MESSAGE_BYTES, context) {
+            return Ok(());
+        }
+        refused.add_one();
+        self.upload = None;
+        self.is_refused = true;
+        Err(Status::from(WriteError::Overloaded).into())
     }
 }
 
@@ -242,38 +246,37 @@ where
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
-        loop {
-            let Poll::Ready(polled) = Pin::new(&mut self.body).poll_frame(context) else {
-                if self.reserved.is_none() {
-                    return Poll::Pending;
-                }
-                let pause = self
-                    .pause
-                    .get_or_insert_with(|| Box::pin(tokio::time::sleep(PAUSE_MAX)));
-                ready!(pause.as_mut().poll(context));
-                let status =
-                    Status::deadline_exceeded("kvorum: the rest of the request did not arrive in time");
-                return Poll::Ready(Some(Err(Outcome::NotApplied.mark(status).into())));
-            };
-            self.pause = None;
-            match polled {
-                Some(Ok(frame)) => {
-                    if !self.is_refused && frame.data_ref().is_none_or(|data| self.count(data)) {
-                        return Poll::Ready(Some(Ok(frame)));
-                    }
-                    self.is_refused = true;
-                }
-                None if self.is_refused => {
-                    self.is_refused = false;
-                    return Poll::Ready(Some(Err(too_many_requests().into())));
-                }
-                end => return Poll::Ready(end.map(|frame| frame.map_err(Into::into))),
-            }
+        // The reader sees the first frame before anything is reserved. So a body above its size limit displaces no other.
+        if self.expected > SMALL_MESSAGE_BYTES && !self.is_refused {
+            self.keep_memory(context)?;
         }
+        let Poll::Ready(polled) = Pin::new(&mut self.body).poll_frame(context) else {
+            if self.upload.is_none() {
+                return Poll::Pending;
+            }
+            let pause = self
+                .pause
+                .get_or_insert_with(|| Box::pin(tokio::time::sleep(PAUSE_MAX)));
+            ready!(pause.as_mut().poll(context));
+            let status = Status::deadline_exceeded("kvorum: the rest of the request did not arrive in time");
+            return Poll::Ready(Some(Err(Outcome::NotApplied.mark(status).into())));
+        };
+        self.pause = None;
+        let Some(frame) = polled else {
+            if let Some(upload) = &mut self.upload {
+                upload.complete();
+            }
+            return Poll::Ready(None);
+        };
+        let frame = frame.map_err(Into::<BoxError>::into)?;
+        if let Some(data) = frame.data_ref() {
+            self.count(data);
+        }
+        Poll::Ready(Some(Ok(frame)))
     }
 
     fn is_end_stream(&self) -> bool {
-        !self.is_refused && self.body.is_end_stream()
+        self.body.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
@@ -281,16 +284,21 @@ where
     }
 }
 
-fn too_many_requests() -> Status {
-    let error = WriteError::Overloaded;
-    Outcome::NotApplied.mark(Status::resource_exhausted(error.to_string()))
+/// Reads the rest of an [`Arriving`] body if the code of its `failure` is that of a refusal.
+///
+/// An earlier response would reset the stream while the client is still sending. The HTTP/2 library counts each frame on a
+/// reset stream as an error, and closes the connection after too many.
+pub async fn discard_if_refused(body: &mut (impl Body + Unpin), failure: Code) {
+    if failure == Code::ResourceExhausted {
+        while body.frame().await.is_some_and(|frame| frame.is_ok()) {}
+    }
 }
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use http_body_util::{BodyExt, Full};
+    use http_body_util::Full;
 
     #[test]
     fn a_command_is_counted_until_its_last_reference_is_dropped() {
@@ -320,14 +328,18 @@ mod tests {
         let budget = WriteBudget::new(1000);
         let large = SMALL_MESSAGE_BYTES + 1000;
         assert_eq!(read(&budget, [large, 0, 0]).await.unwrap(), large);
-        assert_eq!(budget.used(), 0, "the body is read, so its reservation has ended");
+        assert_eq!(
+            budget.used_by_uploads(),
+            0,
+            "the body is read, so its reservation has ended"
+        );
         let refused = read(&budget, [large, 1, 5_000_000]).await.unwrap_err();
         let status = refused.downcast::<Status>().unwrap();
         assert_eq!(status.message(), "etcdserver: too many requests");
         assert_eq!(Outcome::of(&status), Some(Outcome::NotApplied));
-        assert_eq!((budget.used(), budget.refused()), (0, 1));
+        assert_eq!((budget.used_by_uploads(), budget.refused()), (0, 1));
 
-        let _all = budget.0.bytes.reserve(1000).unwrap();
+        let budget = WriteBudget::new(0);
         let small = SMALL_MESSAGE_BYTES;
         assert_eq!(read(&budget, [small - 1, 1, 0]).await.unwrap(), small);
         assert!(read(&budget, [small, 1, 0]).await.is_err());
@@ -352,7 +364,7 @@ mod tests {
         for body in &mut bodies {
             complete += usize::from(matches!(body.frame().await, Some(Ok(_))));
         }
-        assert_eq!(complete, 4);
+        assert_eq!(complete, 5);
     }
 
     #[tokio::test]

@@ -6,6 +6,8 @@ use kvorum_proto::Outcome;
 use kvorum_proto::etcdserverpb::cluster_client::ClusterClient;
 use kvorum_proto::etcdserverpb::lease_client::LeaseClient;
 use kvorum_proto::etcdserverpb::{self as pb, kv_client::KvClient};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 use tokio::task::{JoinHandle, JoinSet};
 use tonic::{Code, Response, Status};
 
@@ -113,7 +115,6 @@ async fn a_full_memory_keeps_nobody_from_reading_or_renewing() {
     drop(callers);
 }
 
-/// The body of a request is in memory before the replica hears of it.
 #[tokio::test]
 async fn rest_is_refused_in_the_same_way() {
     let (server, _, callers) = stalled(3).await;
@@ -175,4 +176,38 @@ async fn a_flood_of_small_writes_leaves_room_for_another_connection() {
         let _waiting = tokio::spawn(async move { other.put(put("b", "")).await });
         wait_for(&server, |used| used > full).await;
     }
+}
+
+#[tokio::test]
+async fn slow_uploads_on_many_connections_make_room_for_a_large_write() {
+    let server = Server::with(Setting {
+        write_bytes_max: 3 * VALUE_BYTES,
+        request_timeout: Duration::from_secs(120),
+        ..Setting::default()
+    });
+    let body = format!("{{\"key\":\"slow\",\"value\":\"{}\"", "x".repeat(VALUE_BYTES));
+    let all_but_one_byte = format!(
+        "POST /kv HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}",
+        body.len() + 1
+    );
+    let mut uploads = Vec::new();
+    for _ in 0..4 {
+        let mut upload = TcpStream::connect(server.address).await.unwrap();
+        upload.write_all(all_but_one_byte.as_bytes()).await.unwrap();
+        uploads.push(upload);
+    }
+    wait_for(&server, |_| server.writes.refused() == 1).await;
+
+    let mut quiet = KvClient::new(server.channel().await);
+    quiet.put(large("quiet")).await.unwrap();
+
+    let mut refused = 0;
+    for mut upload in uploads {
+        upload.write_all(b"}").await.unwrap();
+        let mut answer = String::new();
+        upload.read_to_string(&mut answer).await.unwrap();
+        refused += usize::from(answer.starts_with("HTTP/1.1 429"));
+    }
+    let stored = quiet.range(get("slow")).await.unwrap().into_inner();
+    assert_eq!((refused, stored.kvs[0].version), (2, 2));
 }
