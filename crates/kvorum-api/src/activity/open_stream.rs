@@ -10,6 +10,17 @@ use crate::mutex::lock;
 #[derive(Debug, Default)]
 pub(super) struct ConnectionTotals {
     watchers: AtomicUsize,
+    _listed: Option<Claim>,
+}
+
+impl ConnectionTotals {
+    /// Counts a connection in the ledger until it and its streams have ended.
+    pub fn new(ledger: &Ledger, client: &Arc<str>) -> Self {
+        ConnectionTotals {
+            watchers: AtomicUsize::new(0),
+            _listed: Some(ledger.claim(Resource::Connections, client, "", 1)),
+        }
+    }
 }
 
 /// Counts a stream until it is dropped.

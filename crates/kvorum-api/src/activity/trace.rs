@@ -67,13 +67,14 @@ impl Client {
             .get(USER_AGENT)
             .and_then(|agent| agent.to_str().ok());
         let agent = agent.map_or("", |agent| &agent[..agent.len().min(AGENT_BYTES_MAX)]);
-        let name = format!("{host} {agent}").trim().into();
+        let name: Arc<str> = format!("{host} {agent}").trim().into();
+        let totals = Arc::new(ConnectionTotals::new(&activity.ledger, &name));
         Client {
             activity,
             slow_request,
             address,
             name,
-            totals: Arc::default(),
+            totals,
             recent: Recent::default(),
             open,
         }

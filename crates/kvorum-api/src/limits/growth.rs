@@ -1,7 +1,8 @@
 //! Finds the clients whose streams, watchers or tokens keep growing.
 //!
 //! Only the lowest count of each period is compared. A burst does not raise it, and a client that starts raises it only
-//! once or twice.
+//! once or twice. Many clients can have one name, for example behind a proxy. Each of them brings its own connection, so only
+//! growth without additional connections is a leak.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -19,9 +20,11 @@ const GROWTH_MIN: usize = 100;
 const SETTLED_AFTER_SAMPLES: u64 = 360;
 const REPORTED_MAX: usize = 3;
 
-/// The course of one count since it last fell or settled. Times are numbers of samples.
+/// The course of one count since it last fell or settled, or its client gained connections. Times are numbers of samples.
 struct Trend {
     began: u64,
+    /// The connections that the client had at the beginning.
+    connections: usize,
     first: usize,
     last_rise: u64,
     last: usize,
@@ -29,9 +32,10 @@ struct Trend {
 }
 
 impl Trend {
-    fn new(count: usize, now: u64) -> Trend {
+    fn new(count: usize, connections: usize, now: u64) -> Trend {
         Trend {
             began: now,
+            connections,
             first: count,
             last_rise: now,
             last: count,
@@ -39,13 +43,14 @@ impl Trend {
         }
     }
 
-    fn add(&mut self, count: usize, now: u64) {
-        if count > self.last {
+    fn add(&mut self, count: usize, connections: usize, now: u64) {
+        let has_settled = count == self.last && now - self.last_rise >= SETTLED_AFTER_SAMPLES;
+        if count < self.last || has_settled || connections > self.connections {
+            *self = Trend::new(count, connections, now);
+        } else if count > self.last {
             self.last = count;
             self.last_rise = now;
             self.rises += 1;
-        } else if count < self.last || now - self.last_rise >= SETTLED_AFTER_SAMPLES {
-            *self = Trend::new(count, now);
         }
     }
 
@@ -76,11 +81,14 @@ impl Growth {
         self.samples += 1;
         let now = self.samples;
         if now.is_multiple_of(SAMPLES_PER_PERIOD) {
-            for (key, low) in std::mem::take(&mut self.lows) {
+            let lows = std::mem::take(&mut self.lows);
+            for ((resource, client), &low) in &lows {
+                let connections = lows.get(&(Resource::Connections, client.clone()));
+                let connections = connections.copied().unwrap_or(0);
                 self.trends
-                    .entry(key)
-                    .or_insert(Trend::new(low, now))
-                    .add(low, now);
+                    .entry((*resource, client.clone()))
+                    .or_insert(Trend::new(low, connections, now))
+                    .add(low, connections, now);
             }
         }
     }
@@ -110,12 +118,36 @@ mod tests {
     use super::*;
 
     fn after(samples: usize, count_at: fn(usize) -> usize) -> Growth {
+        with_connections(samples, count_at, |_| 1)
+    }
+
+    fn with_connections(
+        samples: usize,
+        count_at: fn(usize) -> usize,
+        connections_at: fn(usize) -> usize,
+    ) -> Growth {
         let mut growth = Growth::default();
+        let client = Arc::<str>::from("10.0.0.7");
         for sample in 1..=samples {
-            let key = (Resource::Watchers, Arc::from("10.0.0.7"));
-            growth.add_sample(&ByClient::from([(key, count_at(sample))]));
+            growth.add_sample(&ByClient::from([
+                ((Resource::Watchers, client.clone()), count_at(sample)),
+                ((Resource::Connections, client.clone()), connections_at(sample)),
+            ]));
         }
         growth
+    }
+
+    #[test]
+    fn many_clients_that_start_behind_one_address_are_no_leak_and_hide_none() {
+        assert!(with_connections(200, |at| 10 * at, |at| at).leaks().is_empty());
+
+        let coming_and_going = |at| 100 + at / 30 % 2;
+        assert_eq!(
+            with_connections(200, |at| 10 * at, coming_and_going)
+                .leaks()
+                .len(),
+            1
+        );
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Who holds streams, watchers and tokens.
+//! Who holds connections, streams, watchers and tokens.
 //!
 //! Each of them is counted by a [`Claim`] that lives as long as it does. A row goes with its last claim, so the limits of
 //! the resources also bound the ledger.
@@ -14,6 +14,7 @@ use crate::mutex::lock;
 /// What a client can hold for a long time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Resource {
+    Connections,
     Streams,
     Watchers,
     Tokens,
@@ -22,6 +23,7 @@ pub(crate) enum Resource {
 impl Resource {
     pub fn name(self) -> &'static str {
         match self {
+            Resource::Connections => "connections",
             Resource::Streams => "streams",
             Resource::Watchers => "watchers",
             Resource::Tokens => "tokens",
@@ -68,9 +70,11 @@ impl Ledger {
         sums
     }
 
-    /// The `rows` pairs of client and user that hold the most.
+    /// The `rows` pairs of client and user that hold the most streams, watchers and tokens.
     pub fn largest(&self, rows: usize) -> Vec<pb::Holder> {
-        let parts = self.accounts().into_iter().map(|(account, amount)| {
+        let mut accounts = self.accounts();
+        accounts.retain(|account, _| account.resource != Resource::Connections);
+        let parts = accounts.into_iter().map(|(account, amount)| {
             let of = |resource| {
                 if account.resource == resource {
                     amount as u64
