@@ -29,7 +29,7 @@ use crate::context::{accepts_status_token, header, requires_leader, timeout_of};
 use crate::core::Core;
 use crate::errors::{ReadError, WriteError, not_by_learner};
 use crate::grpc::aside::{Candidate, Screened, StepAside};
-use crate::grpc::go_retry;
+use crate::grpc::go_retry::{GoCall, client_version};
 use crate::grpc::received::Received;
 use crate::grpc::resuming::ResumingCall;
 use crate::grpc::service::{Service, Table};
@@ -186,7 +186,21 @@ impl Services {
             .is_some_and(|entry| entry.service.describe(method).is_write)
     }
 
-    /// Counts and checks a request to etcd's services, as etcd's interceptors do. Fails on a learner if the method is
+    /// Counts a request to etcd's services by the version of its client. Returns whether that is etcd's Go client.
+    #[inline]
+    fn count(&self, method: &MethodInfo, headers: &HeaderMap) -> bool {
+        if !method.is_etcd {
+            return false;
+        }
+        let version = client_version(headers);
+        if let Some(metrics) = &self.0.metrics {
+            let text = version.and_then(|version| version.to_str().ok());
+            metrics.client_requests.note(text, method.shape != Shape::Unary);
+        }
+        version.is_some()
+    }
+
+    /// Checks a request to etcd's services, as etcd's interceptors do. Fails on a learner if the method is
     /// only for voters. Also fails if the request requires a leader and none is known, or if it expects another site.
     fn admit(&self, method: &MethodInfo, headers: &HeaderMap) -> Result<(), Status> {
         let Some(replica) = &self.0.replica else {
@@ -197,13 +211,6 @@ impl Services {
         }
         if !method.is_etcd {
             return Ok(());
-        }
-        if let Some(metrics) = &self.0.metrics {
-            let version = header(headers, "client-api-version");
-            let version = version.and_then(|version| version.to_str().ok());
-            metrics
-                .client_requests
-                .note(version, method.shape != Shape::Unary);
         }
         if !method.on_learners && replica.is_learner() {
             return Err(Outcome::NotApplied.mark(not_by_learner()));
@@ -323,6 +330,7 @@ impl Services {
             .ok_or_else(|| Status::unimplemented(format!("unknown service {service}")));
         let admitted = found.and_then(|entry| {
             let method = entry.service.describe(method);
+            self.count(method, request.headers());
             self.admit(method, request.headers())?;
             Ok((entry, method))
         });
@@ -357,8 +365,6 @@ pub struct Routes {
     urgent: Arc<AtomicUsize>,
     /// The client of the connection, from its first request on.
     client: OnceLock<Arc<Client>>,
-    /// Whether that client is etcd's Go client.
-    is_go_client: OnceLock<bool>,
 }
 
 /// The port clones the routes for each connection, so each clone counts its own requests.
@@ -369,7 +375,6 @@ impl Clone for Routes {
             open: Arc::default(),
             urgent: Arc::default(),
             client: OnceLock::new(),
-            is_go_client: OnceLock::new(),
         }
     }
 }
@@ -512,7 +517,6 @@ impl RoutesBuilder {
             open: Arc::default(),
             urgent: Arc::default(),
             client: OnceLock::new(),
-            is_go_client: OnceLock::new(),
         }
     }
 }
@@ -601,6 +605,7 @@ impl hyper::service::Service<Request<Incoming>> for Routes {
         let found = is_grpc.then(|| self.listener.grpc.find(service)).flatten();
         let found = found.map(|entry| (entry, entry.service.describe(method)));
         let row = found.map(|(_, row)| row);
+        let is_go_client = row.is_some_and(|row| self.listener.grpc.count(row, request.headers()));
         let client = (self.listener.metrics.as_ref()).map(|metrics| {
             self.client.get_or_init(|| {
                 let activity = metrics.activity.clone();
@@ -625,30 +630,19 @@ impl hyper::service::Service<Request<Incoming>> for Routes {
             }));
         };
         let trace = client.and_then(|client| self.trace(client, &request, row));
-        let is_go_client = *self
-            .is_go_client
-            .get_or_init(|| go_retry::is_from_go_client(request.headers()));
-        let replica = self
-            .listener
-            .grpc
-            .0
-            .replica
-            .as_ref()
-            .filter(|_| is_go_client)
-            .cloned();
-        let awaits_leader = replica.as_ref().is_some_and(|replica| {
-            replica.leader() == 0
-                && row.is_some_and(|row| row.is_write && row.shape == Shape::Unary)
-                && go_retry::is_patient(request.headers(), replica)
-        });
+        let go_call = match (row, &self.listener.grpc.0.replica) {
+            (Some(row), Some(replica)) if is_go_client => Some(GoCall::new(row, request.headers(), replica)),
+            _ => None,
+        };
         let (memory, routed) = (memory.clone(), self.audited(request, is_grpc, found));
         let answering = async move {
             let Ok(response) = routed.await;
             let response = memory.send_admitted(trace::answered(response), admitted);
-            match awaits_leader || replica.is_some_and(|replica| replica.is_handing_over()) {
+            // A success has its status in the trailers.
+            match go_call.filter(|_| header(response.headers(), "grpc-status").is_some()) {
                 // Boxed, so that the future of a put stays small.
-                true => Box::pin(go_retry::inviting_retry(response)).await,
-                false => response,
+                Some(refused) => Box::pin(refused.inviting_retry(response)).await,
+                None => response,
             }
         };
         Routed::Rest(match trace {

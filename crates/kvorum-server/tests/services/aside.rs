@@ -155,3 +155,36 @@ async fn a_patient_write_that_reaches_the_replica_is_retried_only_if_it_was_not_
         );
     }
 }
+
+/// The member has a leader when these writes arrive. Their connection is shared, as that of a proxy is.
+#[tokio::test]
+async fn each_write_of_the_go_client_that_loses_its_leader_is_retried_if_it_was_not_applied() {
+    let server = Server::start();
+    let mut kv = KvClient::new(server.channel().await);
+    for (failure, is_retried) in [
+        (WriteFailure::NoLeader, true),
+        (WriteFailure::Superseded, true),
+        (WriteFailure::LeaderLost, false),
+    ] {
+        server.set(|behaviour| behaviour.writes = Some(Trouble::Failure(failure)));
+        let of_other_client = kv.put(put("a", "1")).await.unwrap_err();
+        assert!(of_other_client.message().starts_with("etcdserver: "));
+
+        let status = kv.put(patient_put("a")).await.unwrap_err();
+        assert_eq!(
+            status.message() == "there is no connection available",
+            is_retried,
+            "{status:?}"
+        );
+    }
+
+    server.publish(|status| status.leader = 0);
+    let mut requires_leader = patient_put("a");
+    requires_leader
+        .metadata_mut()
+        .insert("hasleader", "true".parse().unwrap());
+    assert_eq!(
+        kv.put(requires_leader).await.unwrap_err().message(),
+        "etcdserver: no leader"
+    );
+}
