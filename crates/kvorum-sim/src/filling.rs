@@ -49,6 +49,8 @@ pub enum SpaceBug {
     NoRoomForLeases,
     /// The purge that would free the log's segments stays queued behind a write that needs them.
     PurgeWaitsForWrites,
+    /// The log keeps the spare segments that a start has taken from the store's reserve.
+    LogKeepsSpares,
 }
 
 /// Runs the world of this seed, in which the disks fill up.

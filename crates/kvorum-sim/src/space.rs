@@ -62,10 +62,6 @@ impl SimDisks {
             0
         }
     }
-
-    fn log_floor(&self) -> u64 {
-        self.reserve.get().log_floor - self.forgotten_bytes()
-    }
 }
 
 impl Disks for SimDisks {
@@ -200,9 +196,17 @@ impl Process {
     }
 
     /// Call this before the log may claim space.
-    pub(crate) fn limit_log(&self) {
+    pub(crate) fn limit_log(&mut self) {
         if let Some(space) = &self.space {
-            space.disks.volume.limit_log(space.disks.log_floor());
+            let floor = space
+                .disks
+                .reserve
+                .get()
+                .floor_of(&self.replica.log.wal().stats());
+            space
+                .disks
+                .volume
+                .limit_log(floor.saturating_sub(space.disks.forgotten_bytes()));
         }
     }
 
@@ -221,10 +225,18 @@ impl Process {
             free_bytes.saturating_sub(space.disks.reserve.get().bytes),
             store_bytes,
         );
-        if space.is_full && free_bytes < space.disks.log_floor() && !self.log_busy && !self.log_exhausted {
-            let released = self.replica.log.wal().release_spare();
+        if space.is_full && !self.log_busy && !env.has_space_bug(SpaceBug::LogKeepsSpares) {
+            let free_bytes = free_bytes + space.disks.forgotten_bytes();
+            let released = space
+                .disks
+                .reserve
+                .get()
+                .reclaim_from(self.replica.log.wal(), free_bytes);
             env.must(released.map_err(|error| format!("member {}: the log fails: {error}", self.id)));
-            self.follow_space(env);
+            // An exhausted log is already being retried.
+            if !self.log_exhausted {
+                self.follow_space(env);
+            }
         }
 
         // The log can be purged only once the replica has heard of a flush.

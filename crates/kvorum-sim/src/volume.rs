@@ -7,6 +7,7 @@ use kvorum_wal::SimDisk;
 
 /// One KiB stands for one MiB, in the rules for disk space and in the store's files.
 pub(crate) const SCALE: Scale = Scale(1 << 10);
+const VOTE_FILE_BYTES: u64 = 4096;
 
 /// All clones are the same file system.
 #[derive(Clone)]
@@ -42,12 +43,13 @@ impl Volume {
             .saturating_sub(usage.log.used() + usage.store_bytes + usage.foreign_bytes)
     }
 
-    /// Lets the log grow until `floor` bytes are free.
+    /// Lets the log's segments grow until `floor` bytes are free. As in the server, the small file of the vote may go below that.
     pub(crate) fn limit_log(&self, floor: u64) {
-        let usage = self.usage();
-        let others = usage.store_bytes + usage.foreign_bytes;
-        usage
-            .log
-            .set_capacity(Some(usage.capacity.saturating_sub(others + floor)));
+        let free_bytes = self.free_bytes();
+        let growth = free_bytes
+            .saturating_sub(floor)
+            .max(free_bytes.min(VOTE_FILE_BYTES));
+        let log = &self.usage().log;
+        log.set_capacity(Some(log.used() + growth));
     }
 }

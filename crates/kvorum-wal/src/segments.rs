@@ -220,13 +220,12 @@ impl Spares {
         Ok(())
     }
 
-    /// Removes one spare. A crash may bring it back.
+    /// Removes one spare, durably, because a file system may not reuse its blocks before that.
     pub fn release<D: Disk>(&mut self, disk: &D) -> Result<(), WalError> {
         let Some(Spare { path, .. }) = self.spares.pop() else {
             return Ok(());
         };
-        disk.remove(&path)
-            .map_err(|e| WalError::io("removing", &path, &e))
+        self.give_back(disk, &[(path, false)], 0)
     }
 
     /// Opens a spare and writes a segment header into it. Not durable and not renamed yet.

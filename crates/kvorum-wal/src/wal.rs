@@ -264,8 +264,9 @@ impl<D: Disk> Wal<D> {
         self.check_base(&to)?;
         self.state.clone().purge(&to).map_err(WalError::Invalid)?;
         let payload_bytes = base_record_bytes(&to);
+        let can_write = self.ready() > 0 || frame_span(payload_bytes) <= self.unused_bytes();
         match self.reserve(&[(1, payload_bytes)], false) {
-            Err(WalError::NoSpace { .. }) if self.ready() > 0 && self.purge_frees(to.index) => {}
+            Err(WalError::NoSpace { .. }) if can_write && self.purge_frees(to.index) => {}
             Err(WalError::NoSpace { .. }) => return Ok(()),
             result => result.map_err(|e| self.latch(e))?,
         }
@@ -287,8 +288,7 @@ impl<D: Disk> Wal<D> {
             return Ok(());
         }
         // A batch that fills the rest of the segment would need the next one, too.
-        let rest = self.current.segment.header.bytes - self.current.offset;
-        self.reserve(&[(0, rest as usize)], false)
+        self.reserve(&[(0, self.unused_bytes() as usize)], false)
             .map_err(|e| self.latch(e))?;
         self.rotate()
             .and_then(|()| self.commit(0, |_| {}))
@@ -311,8 +311,17 @@ impl<D: Disk> Wal<D> {
     /// Gives the space of one spare segment back to a full disk. The log keeps as many as it has when it first reports
     /// [`Space::Exhausted`], so it can still take the deletions that free more.
     pub fn release_spare(&mut self) -> Result<(), WalError> {
+        self.release_spare_above(self.options.spare_segments_min)
+    }
+
+    /// Like [`Wal::release_spare`], but keeps only the spare for recovery. Appending may then have to wait for a purge.
+    pub fn release_needed_spare(&mut self) -> Result<(), WalError> {
+        self.release_spare_above(1)
+    }
+
+    fn release_spare_above(&mut self, kept: usize) -> Result<(), WalError> {
         self.check()?;
-        if self.ready() > self.options.spare_segments_min {
+        if self.ready() > kept {
             self.spares.release(&self.disk).map_err(|e| self.latch(e))?;
         }
         if self.ready() <= self.options.spare_segments_min {
@@ -350,7 +359,9 @@ impl<D: Disk> Wal<D> {
     /// [`salvage`](crate::salvage()) needs if the last entries are damaged.
     pub fn close(mut self) -> Result<(), WalError> {
         self.check()?;
-        if self.current.offset + frame_span(TRUNCATE_RECORD_BYTES) > self.current.segment.header.bytes {
+        if frame_span(TRUNCATE_RECORD_BYTES) + self.kept_end_bytes(TRUNCATE_RECORD_BYTES)
+            > self.unused_bytes()
+        {
             return Ok(());
         }
         let end = Record::Truncate(self.state.last_index + 1);
@@ -509,6 +520,7 @@ impl<D: Disk> Wal<D> {
         let head = HEAD_RECORD_BYTES + self.options.configuration_bytes_max;
         let (mut offset, mut end, mut rotations) =
             (self.current.offset, self.current.segment.header.bytes, 0);
+        let mut takes_kept_end = false;
         for (_, payload_bytes) in groups {
             if offset + frame_span(*payload_bytes) > end {
                 rotations += 1;
@@ -518,15 +530,29 @@ impl<D: Disk> Wal<D> {
                 );
             } else {
                 offset += frame_span(*payload_bytes);
+                takes_kept_end |= offset + self.kept_end_bytes(*payload_bytes) > end;
             }
         }
-        while rotations > 0 && self.ready() <= rotations {
+        while (rotations > 0 || takes_kept_end) && self.ready() <= rotations {
             self.claim_spare()?;
         }
         if votes {
             self.claim_vote()?;
         }
         Ok(())
+    }
+
+    /// What must stay unused in the current segment after a batch of this size. Without a spare, recovery makes its segment from
+    /// that space, and writes the batch into it again.
+    fn kept_end_bytes(&self, payload_bytes: usize) -> u64 {
+        if self.ready() > 0 {
+            return 0;
+        }
+        PAGE_BYTES + frame_span(payload_bytes + HEAD_RECORD_BYTES + self.options.configuration_bytes_max)
+    }
+
+    fn unused_bytes(&self) -> u64 {
+        self.current.segment.header.bytes - self.current.offset
     }
 
     fn ready(&self) -> usize {

@@ -4,6 +4,7 @@
 //! through a restart, and works on file systems that compress. It does not protect against other programs that fill the disk.
 
 use kvorum_mvcc::lsm::Footprint;
+use kvorum_wal::{Disk, Stats, Wal, WalError};
 
 use super::Scale;
 
@@ -15,6 +16,10 @@ const BASE_PART: u64 = 16;
 const TABLES_PART: u64 = 8;
 /// Writes resume when this part of the reserve is free beyond it, so that they do not stop again at once.
 const MARGIN_PART: u64 = 8;
+/// With less than this part of the base, the store may be unable to rewrite even one file.
+const MERGE_PART: u64 = 8;
+/// A log can go on for ever with two segments that take turns, and the spare for its recovery.
+const LOG_FILES_MIN: u64 = 3;
 
 /// The disk space that a member's state takes, and that it is bound to take.
 #[derive(Clone, Copy, Debug, Default)]
@@ -50,7 +55,7 @@ pub struct Reserve {
     pub is_reduced: bool,
     /// Whether no more than the reserve is left.
     pub is_reached: bool,
-    /// The free bytes that new segments of the log must leave, if the log is on this disk.
+    /// The part of the reserve that a log on this disk leaves to the store. See [`Reserve::floor_of`].
     pub log_floor: u64,
     /// The part of the reserve that does not grow with the store.
     pub base_bytes: u64,
@@ -69,14 +74,16 @@ impl Reserve {
         // The end of a lease cannot be refused or divided. It writes each key three times, and the store has each such key at least
         // twice, which shows how well the keys compress. Leases share the part of the tables, so a few of them change nothing.
         let lease_bytes = demand.lease_bytes.min(demand.key_file_bytes() / 2 * 3);
+        let unwritten_bytes = demand.memtable_bytes() + demand.entry_bytes;
+        // Deletions free nothing until the memtables are flushed.
+        let flush_bytes = store.total.min(without_leases / 2).max(demand.memtable_bytes());
         let mut next = Reserve {
             bytes: without_leases.max(base_bytes + lease_bytes),
             lease_bytes,
-            unwritten_bytes: demand.memtable_bytes() + demand.entry_bytes,
+            unwritten_bytes,
             is_reduced: without_leases < wanted,
             is_reached: false,
-            // Deletions free nothing until the memtables are flushed.
-            log_floor: store.total.min(without_leases / 2).max(demand.memtable_bytes()) + lease_bytes,
+            log_floor: unwritten_bytes.max(flush_bytes + lease_bytes),
             base_bytes,
         };
         let needed = if self.is_reached {
@@ -91,6 +98,33 @@ impl Reserve {
     /// The free bytes above which writes resume.
     pub fn resumes_at(self) -> u64 {
         self.bytes + self.margin()
+    }
+
+    /// Takes a spare segment from a log that shares a full disk with the store, if the store lacks its part of the reserve. A start
+    /// can cause that, because the log claims its spares before the size of the store is known.
+    pub fn reclaim_from<D: Disk>(self, log: &mut Wal<D>, free_bytes: u64) -> Result<(), WalError> {
+        if free_bytes >= self.log_floor {
+            Ok(())
+        } else if free_bytes >= self.urgent_bytes() {
+            log.release_spare()
+        } else {
+            // The log is purged only after a flush, so each would otherwise wait for the other's space.
+            log.release_needed_spare()
+        }
+    }
+
+    /// The free bytes that the next segment of this log must leave, if the log is on this disk.
+    pub fn floor_of(self, log: &Stats) -> u64 {
+        if log.segments + log.spare_segments < LOG_FILES_MIN {
+            self.log_floor.min(self.urgent_bytes())
+        } else {
+            self.log_floor
+        }
+    }
+
+    /// The free space without which the store can free nothing.
+    fn urgent_bytes(self) -> u64 {
+        self.unwritten_bytes + self.base_bytes / MERGE_PART
     }
 
     pub(super) fn margin(self) -> u64 {

@@ -87,6 +87,7 @@ pub(crate) struct SpaceWatch {
     is_one_disk: bool,
     full: Mutex<FullParts>,
     reserve: Mutex<Reserve>,
+    log_stats: Mutex<kvorum_wal::Stats>,
     inbox: InputSender,
 }
 
@@ -98,6 +99,7 @@ impl SpaceWatch {
             log,
             store,
             reserve: Mutex::default(),
+            log_stats: Mutex::default(),
             full: Mutex::default(),
             inbox,
         }
@@ -154,9 +156,15 @@ impl SpaceWatch {
         }
     }
 
+    /// Notes the size of the log, which decides how much of the reserve it may take.
+    pub(crate) fn note_log(&self, stats: kvorum_wal::Stats) {
+        *self.log_stats.lock().expect("no panic while held") = stats;
+    }
+
     fn log_floor(&self) -> u64 {
         if self.is_one_disk {
-            self.reserve().log_floor
+            self.reserve()
+                .floor_of(&self.log_stats.lock().expect("no panic while held"))
         } else {
             0
         }
@@ -168,10 +176,12 @@ impl SpaceWatch {
             || Free::of(&self.log.dir).is_none_or(|free| free.bytes >= bytes + self.log_floor())
     }
 
-    /// Whether the store lacks the part of its reserve that the log must leave to it. A start can cause that, because the log claims a
-    /// new segment before the size of the store is known.
-    pub(crate) fn needs_log_spare(&self) -> bool {
-        self.full_parts().any() && Free::of(&self.log.dir).is_some_and(|free| free.bytes < self.log_floor())
+    /// The free space, if log and store share a disk, and it is full.
+    pub(crate) fn contested_bytes(&self) -> Option<u64> {
+        if !self.is_one_disk || !self.full_parts().any() {
+            return None;
+        }
+        Free::of(&self.log.dir).map(|free| free.bytes)
     }
 }
 

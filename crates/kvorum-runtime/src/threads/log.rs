@@ -50,12 +50,6 @@ struct WorkQueue<'a> {
 }
 
 impl WorkQueue<'_> {
-    fn recv_timeout(&mut self, timeout: Duration) -> Result<LogWork, RecvTimeoutError> {
-        self.received
-            .pop_front()
-            .map_or_else(|| self.channel.recv_timeout(timeout), Ok)
-    }
-
     /// The newest queued purge that may run before the `blocked` writes. A purge covers only applied entries, and those are durable
     /// already, unless they came with a snapshot. The purge stays queued, and does nothing the second time.
     fn early_purge(&mut self, blocked: &VecDeque<Persist>) -> Option<&SnapshotMeta> {
@@ -98,6 +92,7 @@ pub(crate) fn run_writer<D: Disk>(
         space,
         metrics,
         is_exhausted: false,
+        claimed_at: Instant::now(),
     };
     writer.run()
 }
@@ -111,15 +106,24 @@ struct LogWriter<'a, D: Disk> {
     /// Whether the disk is too full to preallocate a segment. The log can then still use its existing segments, but the replica
     /// must reject requests that need more space.
     is_exhausted: bool,
+    /// When the log last tried to preallocate on a full disk.
+    claimed_at: Instant,
 }
 
 impl<D: Disk> LogWriter<'_, D> {
     fn run(mut self) -> Result<(), WalError> {
         loop {
-            match self.work.recv_timeout(SPACE_RETRY) {
-                Ok(first) => self.work.received.push_front(first),
-                Err(RecvTimeoutError::Timeout) => {}
-                Err(RecvTimeoutError::Disconnected) => return Ok(()),
+            let stats = self.log.wal().stats();
+            self.metrics.note_stats(&stats);
+            self.space.note_log(stats);
+
+            // A write that had to wait for space may have received more work.
+            if self.work.received.is_empty() {
+                match self.work.channel.recv_timeout(SPACE_RETRY) {
+                    Ok(first) => self.work.received.push_back(first),
+                    Err(RecvTimeoutError::Timeout) => {}
+                    Err(RecvTimeoutError::Disconnected) => return Ok(()),
+                }
             }
             self.work
                 .received
@@ -147,56 +151,26 @@ impl<D: Disk> LogWriter<'_, D> {
                 }
             }
             self.write(&mut persists)?;
-            self.metrics.note_stats(&self.log.wal().stats());
-            self.tend_segments()?;
-
-            // Retries the preallocation on a timer. The retry cannot wait for the next write, because the member rejects
-            // writes while the disk is full.
-            let mut try_at = Instant::now() + SPACE_RETRY;
-            while self.is_exhausted
-                && let Some(next) = self.retry_claim(&mut try_at)?
-            {
-                match next {
-                    LogWork::Persist(persist) => self.write(&mut [persist].into())?,
-                    LogWork::Purge(base) => fatal_to_replica(self.log.purge(&base), self.inbox)?,
-                    LogWork::Abandon { .. } => {}
-                    LogWork::Stop => return self.log.close(),
-                }
-            }
+            fatal_to_replica(self.tend_segments(), self.inbox)?;
         }
     }
 
     /// Releases or preallocates segments between two batches, so that no append has to.
     fn tend_segments(&mut self) -> Result<(), WalError> {
-        if self.space.needs_log_spare() {
-            fatal_to_replica(self.log.wal().release_spare(), self.inbox)?;
+        let wal = self.log.wal();
+        if let Some(free_bytes) = self.space.contested_bytes() {
+            self.space.reserve().reclaim_from(wal, free_bytes)?;
         }
-        let space = self.log.wal().space();
+        if wal.space() == Space::Healthy {
+            wal.prepare_next()?;
+        } else if self.claimed_at.elapsed() >= SPACE_RETRY {
+            // This cannot wait for the next write, because the member rejects writes while the disk is full.
+            self.claimed_at = Instant::now();
+            wal.retry_claim()?;
+        }
+        let space = wal.space();
         self.set_exhausted(space == Space::Exhausted);
-        if !self.is_exhausted {
-            fatal_to_replica(self.log.wal().prepare_next(), self.inbox)?;
-        }
         Ok(())
-    }
-
-    /// Tries to preallocate a log segment at `try_at`, then every [`SPACE_RETRY`]. Returns `None` on success.
-    /// If work arrives first, returns that work. `try_at` keeps the time of the next attempt for the next call.
-    fn retry_claim(&mut self, try_at: &mut Instant) -> Result<Option<LogWork>, WalError> {
-        loop {
-            let left = try_at.saturating_duration_since(Instant::now());
-            if !left.is_zero() {
-                match self.work.recv_timeout(left) {
-                    Ok(next) => return Ok(Some(next)),
-                    Err(RecvTimeoutError::Disconnected) => return Ok(Some(LogWork::Stop)),
-                    Err(RecvTimeoutError::Timeout) => {}
-                }
-            }
-            *try_at = Instant::now() + SPACE_RETRY;
-            if fatal_to_replica(self.log.wal().retry_claim(), self.inbox)? == Space::Healthy {
-                self.set_exhausted(false);
-                return Ok(None);
-            }
-        }
     }
 
     fn write(&mut self, persists: &mut VecDeque<Persist>) -> Result<(), WalError> {
@@ -218,6 +192,7 @@ impl<D: Disk> LogWriter<'_, D> {
                     // Otherwise the write could wait for ever for segments that the purge behind it would free.
                     if let Some(base) = self.work.early_purge(persists) {
                         fatal_to_replica(self.log.purge(base), self.inbox)?;
+                        self.space.note_log(self.log.wal().stats());
                     }
                 }
                 Err(error) => return fatal_to_replica(Err(error), self.inbox),

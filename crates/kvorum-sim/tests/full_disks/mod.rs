@@ -26,6 +26,11 @@ fn more_full_clusters_recover() {
 }
 
 #[test]
+fn a_log_takes_back_the_spare_that_it_gave_to_the_store() {
+    recover(377..=377);
+}
+
+#[test]
 fn a_seed_fills_the_disks_in_the_same_way_each_time() {
     assert_eq!(run_filling(1, None).trace, run_filling(1, None).trace);
 }
@@ -34,11 +39,12 @@ fn a_seed_fills_the_disks_in_the_same_way_each_time() {
 fn planted_bugs_of_full_disks_are_found() {
     // The search begins at a likely world, to save time. Any multiple of three is right.
     for (bug, likely_world, symptom) in [
-        (SpaceBug::FullStoreIsFatal, 45, "cannot apply: store: no space"),
+        (SpaceBug::FullStoreIsFatal, 42, "cannot apply: store: no space"),
         (SpaceBug::StartRollsBack, 3, "needs disk space for its start"),
-        (SpaceBug::DeletionsUnchecked, 21, "does not recover"),
+        (SpaceBug::DeletionsUnchecked, 90, "does not recover"),
         (SpaceBug::NoRoomForLeases, 42, "does not recover"),
-        (SpaceBug::PurgeWaitsForWrites, 45, "does not recover"),
+        (SpaceBug::PurgeWaitsForWrites, 768, "does not recover"),
+        (SpaceBug::LogKeepsSpares, 477, "does not recover"),
     ] {
         // These seeds have one member, which makes them cheap.
         let shows_it = |seed: &u64| {

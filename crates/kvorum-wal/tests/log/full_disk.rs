@@ -192,3 +192,25 @@ fn a_log_opens_again_and_again_without_a_free_byte() {
         wal = reopened;
     }
 }
+
+#[test]
+fn a_log_without_a_spare_keeps_room_for_its_next_start() {
+    let disk = SimDisk::new(1);
+    let mut wal = create(&disk);
+    let used = disk.used();
+    (0..3).for_each(|_| wal.release_needed_spare().unwrap());
+    assert_eq!(wal.stats().spare_segments, 1);
+    disk.sync_dir(dir()).unwrap();
+    assert_eq!(disk.used(), used - 2 * Options::small().segment_bytes);
+
+    // The first start uses the last spare.
+    let mut last = 0;
+    for _ in 0..2 {
+        disk.set_capacity(Some(disk.used()));
+        last = fill(&mut wal, last);
+        wal.close().unwrap();
+        let (reopened, recovered) = open(&disk).unwrap();
+        assert_eq!(recovered.last_index, last);
+        wal = reopened;
+    }
+}
