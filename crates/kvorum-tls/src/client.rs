@@ -16,6 +16,7 @@ use rustls::{
 use crate::certificate::{Date, Hosts, Purpose, host_text, seconds, trouble_of_own};
 use crate::files::{File, key_pair};
 use crate::provider;
+use crate::reload::Fresh;
 use crate::sessions::{ClientSessions, Deadline};
 use crate::trust::{Trust, verify_handshake};
 
@@ -119,6 +120,38 @@ impl ClientOptions {
                 trust => Ok(Some(trust)),
             },
         }
+    }
+}
+
+/// A client's TLS configuration that follows its files. While changed files are unusable, the last valid ones stay in use.
+#[derive(Clone, Debug)]
+pub struct ClientTls(Arc<Fresh<ClientConfig>>);
+
+impl ClientTls {
+    /// Reads the files. `protocols` are ALPN names, the preferred one first.
+    ///
+    /// # Errors
+    /// As [`ClientOptions::config`].
+    pub fn open(options: &ClientOptions, protocols: &'static [&'static [u8]]) -> Result<ClientTls, String> {
+        let paths = [&options.ca_file, &options.cert_file, &options.key_file];
+        let mut files: Vec<PathBuf> = paths.into_iter().flatten().cloned().collect();
+        // A second read of a pipe could block for ever.
+        if !files.iter().all(|path| path.is_file()) {
+            files.clear();
+        }
+
+        let options = options.clone();
+        let fresh = Fresh::open(files, move |_| {
+            let mut config = options.config(protocols[0])?;
+            Arc::make_mut(&mut config).alpn_protocols = protocols.iter().map(|name| name.to_vec()).collect();
+            Ok(config)
+        })?;
+        Ok(ClientTls(Arc::new(fresh)))
+    }
+
+    /// The configuration for a new connection.
+    pub fn config(&self) -> Arc<ClientConfig> {
+        self.0.get()
     }
 }
 

@@ -93,20 +93,28 @@ impl Connector {
 
     async fn connect(self) -> io::Result<TokioIo<TlsStream<TcpStream>>> {
         let stream = tcp::connect_to(&self.host, self.port).await?;
-        let name = ServerName::try_from(self.host).map_err(io::Error::other)?;
-        let secured = async {
-            let mut stream = TlsConnector::from(self.config).connect(name, stream).await?;
-            confirm(&mut stream).await?;
-            io::Result::Ok(stream)
-        };
-        let secured = secured.await.map_err(|error| match error.get_ref() {
-            Some(inner) if inner.is::<rustls::Error>() => {
-                io::Error::other(Refused(crate::client::explain(&error)))
-            }
-            _ => error,
-        })?;
-        Ok(TokioIo::new(secured))
+        secure(stream, self.config, self.host).await.map(TokioIo::new)
     }
+}
+
+/// Runs the client's side of the TLS handshake.
+pub(crate) async fn secure(
+    stream: TcpStream,
+    config: Arc<ClientConfig>,
+    host: String,
+) -> io::Result<TlsStream<TcpStream>> {
+    let name = ServerName::try_from(host).map_err(io::Error::other)?;
+    let secured = async {
+        let mut stream = TlsConnector::from(config).connect(name, stream).await?;
+        confirm(&mut stream).await?;
+        io::Result::Ok(stream)
+    };
+    secured.await.map_err(|error| match error.get_ref() {
+        Some(inner) if inner.is::<rustls::Error>() => {
+            io::Error::other(Refused(crate::client::explain(&error)))
+        }
+        _ => error,
+    })
 }
 
 /// Waits for the first data from the server after the handshake. With TLS 1.3, the server checks the client's

@@ -13,6 +13,7 @@ mod certificate;
 pub mod client;
 mod connector;
 mod der;
+mod dialer;
 pub mod dns;
 mod files;
 #[cfg(feature = "fuzzing")]
@@ -34,8 +35,9 @@ use std::sync::{Arc, OnceLock};
 use rustls::crypto::CryptoProvider;
 
 pub use certificate::{Hosts, common_name};
-pub use client::{CERTIFICATE_REQUIRED, ClientOptions, UNKNOWN_AUTHORITY};
+pub use client::{CERTIFICATE_REQUIRED, ClientOptions, ClientTls, UNKNOWN_AUTHORITY};
 pub use connector::{Connector, Opening, Refused, open, open_plain};
+pub use dialer::Dialer;
 pub use peers::{PeerOptions, PeerTls};
 pub use port::ServerTls;
 pub use server::{ServerOptions, Version};

@@ -30,7 +30,10 @@ pub async fn connect(address: &str) -> io::Result<TcpStream> {
 }
 
 pub(crate) async fn connect_to(host: &str, port: u16) -> io::Result<TcpStream> {
-    let mut resolved = dns::resolve(host.trim_matches(['[', ']'])).await?;
+    connect_resolved(dns::resolve(host.trim_matches(['[', ']'])).await?, port).await
+}
+
+pub(crate) async fn connect_resolved(mut resolved: Resolved, port: u16) -> io::Result<TcpStream> {
     for address in &mut resolved.addresses {
         address.set_port(port);
     }

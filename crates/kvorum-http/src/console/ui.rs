@@ -21,7 +21,7 @@ use kvorum_api::grpc::routes::{Answering, Rest, RoutesBuilder};
 use kvorum_port::http::{HttpLimits, HttpServer, Phase};
 use kvorum_port::plain;
 use kvorum_proto::{OUTCOME, Outcome};
-use kvorum_tls::{ClientOptions, HTTP_1, HTTP_2};
+use kvorum_tls::{ClientOptions, ClientTls, HTTP_1, HTTP_2};
 use serde_json::json;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -93,13 +93,11 @@ impl Ui {
     /// # Errors
     /// Returns a one-line message if a certificate or key file in `tls` is unreadable or invalid.
     pub fn over_tls(endpoints: Vec<String>, discover: bool, tls: &ClientOptions) -> Result<Self, String> {
-        let mut config = tls.config(HTTP_1)?;
-        if tls.cert_file.is_some() {
+        let config = match tls.cert_file {
             // Members accept the user of a certificate only over HTTP/2.
-            Arc::make_mut(&mut config)
-                .alpn_protocols
-                .insert(0, HTTP_2.to_vec());
-        }
+            Some(_) => ClientTls::open(tls, &[HTTP_2, HTTP_1])?,
+            None => ClientTls::open(tls, &[HTTP_1])?,
+        };
         let calls = Calls { tls: Some(config) };
         Ok(Ui::with_calls(endpoints, discover, calls))
     }

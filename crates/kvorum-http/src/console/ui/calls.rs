@@ -1,6 +1,5 @@
 //! The HTTP client with which `kvorum ui` calls members. Each request has its own connection.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,8 +9,7 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
 use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use kvorum_tls::{HTTP_2, dns, tcp};
-use rustls::ClientConfig;
+use kvorum_tls::{ClientTls, HTTP_2, dns, tcp};
 use rustls::pki_types::ServerName;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -49,7 +47,7 @@ pub(super) struct Config {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Calls {
     /// The TLS configuration; `None` for plaintext.
-    pub(super) tls: Option<Arc<ClientConfig>>,
+    pub(super) tls: Option<ClientTls>,
 }
 
 impl Calls {
@@ -99,7 +97,7 @@ impl Calls {
         };
         let name = ServerName::try_from(host_name(address).trim_matches(['[', ']']).to_owned());
         let name = name.map_err(|_| format!("{address} has no valid host name"))?;
-        let secured = TlsConnector::from(tls.clone()).connect(name, stream).await;
+        let secured = TlsConnector::from(tls.config()).connect(name, stream).await;
         let secured = secured.map_err(|error| kvorum_tls::client::explain(&error))?;
         Ok(Connection {
             is_http2: secured.get_ref().1.alpn_protocol() == Some(HTTP_2),
