@@ -28,6 +28,9 @@ pub use status::{OUTCOME, Outcome, Rejected, refused, status_of};
 /// The request metadata that chooses the format of `Maintenance.Snapshot`: `etcd` or `kvorum`.
 pub const SNAPSHOT_FORMAT: &str = "kvorum-snapshot-format";
 
+/// The request metadata with which `Maintenance.Snapshot` fails unless the member can confirm that it has all acknowledged writes.
+pub const SNAPSHOT_LINEARIZABLE: &str = "kvorum-snapshot-linearizable";
+
 /// The request metadata with which a standby announces its feature level to `Replication.Pull` and `Replication.Snapshot`.
 pub const STANDBY_LEVEL: &str = "kvorum-standby-level";
 

@@ -1,9 +1,9 @@
 //! The metadata with which a client finds the primary among several sites. It is internal to kvorum.
 //!
 //! A client with several endpoints sends an [`Expectation`] with each call. A site that does not meet it refuses the call before
-//! executing it, and returns its [`SiteClaim`]. Other servers ignore the metadata, so their clients need no further request.
+//! executing it, and returns its [`SiteClaim`]. Other servers ignore the metadata.
 //!
-//! Both values are hexadecimal numbers, separated by spaces.
+//! All values are hexadecimal numbers, separated by spaces.
 
 use tonic::Status;
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
@@ -14,6 +14,14 @@ use crate::Outcome;
 pub const EXPECTATION: &str = "kvorum-expected-site";
 /// The trailer with a [`SiteClaim`].
 const CLAIM: &str = "kvorum-site-claim";
+/// The trailer with [`SiteClaim::addresses`]. Version 0.5.0 neither sends nor reads it.
+const ADDRESSES: &str = "kvorum-site-addresses";
+/// A claim lists no more addresses, because proxies limit the size of trailers.
+const ADDRESSES_MAX: usize = 64;
+/// The response header of a watch with an [`Ancestry`].
+const ANCESTRY: &str = "kvorum-ancestry";
+/// The trailer of a write that an old primary refuses just after a switchover. A new connection may lead to the new primary.
+pub const JUST_SWITCHED: &str = "kvorum-just-switched";
 
 /// Which site may execute a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,7 +30,7 @@ pub enum Expectation {
     Primary(u64),
     /// Any site but a primary.
     NoPrimary,
-    /// A standby with at least this number of members. All of the client's endpoints may belong to such a standby.
+    /// A standby with at least this number of members. Only clients of version 0.5.0 send it.
     Standby(u64),
     /// No site: each one returns its claim.
     NoSite,
@@ -66,6 +74,8 @@ pub struct SiteClaim {
     pub members: u64,
     /// The IDs of the reigns in the site's lineage, oldest first.
     pub reigns: Vec<u64>,
+    /// The [`fingerprint`] of each client URL of the site's members.
+    pub addresses: Vec<u64>,
 }
 
 impl SiteClaim {
@@ -90,12 +100,16 @@ impl SiteClaim {
             self.site
         ));
         status.metadata_mut().insert(CLAIM, encode(&numbers));
+        if !self.addresses.is_empty() {
+            let listed = &self.addresses[..self.addresses.len().min(ADDRESSES_MAX)];
+            status.metadata_mut().insert(ADDRESSES, encode(listed));
+        }
         Outcome::NotApplied.mark(status)
     }
 
     /// The claim in a refusal, if it has one.
     pub fn of(status: &Status) -> Option<SiteClaim> {
-        let numbers = decode(status.metadata().get(CLAIM)?.as_encoded_bytes())?;
+        let numbers = numbers_in(status.metadata(), CLAIM)?;
         let (&[site, is_primary, has_leader, applied, members], reigns) = numbers.split_first_chunk::<5>()?;
         Some(SiteClaim {
             site: u32::try_from(site).ok()?,
@@ -104,8 +118,46 @@ impl SiteClaim {
             applied,
             members,
             reigns: reigns.to_vec(),
+            addresses: numbers_in(status.metadata(), ADDRESSES).unwrap_or_default(),
         })
     }
+}
+
+/// The FNV-1a hash of the `host:port` in a URL or an endpoint. Claims need no login, so they do not spell out addresses.
+pub fn fingerprint(url: &str) -> u64 {
+    let address = url.split_once("://").map_or(url, |(_, address)| address);
+    let bytes = address.trim_end_matches('/').bytes();
+    bytes.fold(0xcbf2_9ce4_8422_2325, |hash: u64, byte| {
+        (hash ^ u64::from(byte.to_ascii_lowercase())).wrapping_mul(0x0100_0000_01b3)
+    })
+}
+
+/// The site IDs of the clusters that have written a store's history. A cluster that is bootstrapped or restored gets a random
+/// site ID and no ancestors, whereas its cluster ID may repeat.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Ancestry(pub Vec<u64>);
+
+impl Ancestry {
+    /// Adds the header to a response, unless no site is known.
+    pub fn add_to(&self, metadata: &mut MetadataMap) {
+        if !self.0.is_empty() {
+            metadata.insert(ANCESTRY, encode(&self.0));
+        }
+    }
+
+    /// Reads the header. etcd does not send it, and neither does kvorum before version 0.6.0.
+    pub fn of(metadata: &MetadataMap) -> Option<Ancestry> {
+        numbers_in(metadata, ANCESTRY).map(Ancestry)
+    }
+
+    /// Whether both describe the same store, perhaps at different sites.
+    pub fn is_related_to(&self, other: &Ancestry) -> bool {
+        self.0.iter().any(|site| other.0.contains(site))
+    }
+}
+
+fn numbers_in(metadata: &MetadataMap, name: &'static str) -> Option<Vec<u64>> {
+    decode(metadata.get(name)?.as_encoded_bytes())
 }
 
 fn encode(numbers: &[u64]) -> AsciiMetadataValue {
@@ -142,7 +194,9 @@ mod tests {
             applied: 77,
             members: 3,
             reigns: vec![1 << 32, u64::MAX],
+            addresses: vec![fingerprint("https://A:2379/")],
         };
+        assert_eq!(claim.addresses, [fingerprint("a:2379")]);
         assert_eq!(SiteClaim::of(&claim.refusal()), Some(claim));
     }
 }

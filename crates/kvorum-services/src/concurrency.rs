@@ -32,6 +32,7 @@ use kvorum_model::KeyRange;
 use kvorum_mvcc::watch::{WatchOutput, WatchRequest};
 use kvorum_proto::etcdserverpb as pb;
 use kvorum_proto::mvccpb::KeyValue;
+use kvorum_proto::site_claim::JUST_SWITCHED;
 use kvorum_proto::{EtcdError, OUTCOME, REASON, status_of};
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::range_request::{SortOrder, SortTarget};
@@ -105,7 +106,7 @@ pub(crate) fn step_failed(status: Status) -> Status {
         _ => Code::Unknown,
     };
     let mut failed = Status::new(code, status.message());
-    for name in [OUTCOME, REASON] {
+    for name in [OUTCOME, REASON, JUST_SWITCHED] {
         if let Some(value) = status.metadata().get(name) {
             failed.metadata_mut().insert(name, value.clone());
         }
@@ -430,7 +431,7 @@ impl Queues {
         tokio::select! {
             biased;
             result = caller.patience.wait_for(&self.core, wait) => result?,
-            refusal = self.core.handle.fenced() => Err(refusal),
+            refusal = self.core.handle.end_of_changes(caller.require_leader) => Err(refusal),
             () = leaderless(&self.core), if caller.require_leader => {
                 Err(Status::unavailable("etcdserver: no leader"))
             }

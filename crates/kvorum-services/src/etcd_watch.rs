@@ -2,7 +2,8 @@
 //! It converts the hub's output to responses.
 //!
 //! A stream ends when its client disconnects, this member stops, or its site is demoted or fenced. If the client requires
-//! a leader, the stream also ends when there has been no leader for some time (see [`Streamed`]).
+//! a leader, the stream also ends when there has been no leader for some time (see [`Streamed`]), or when its standby
+//! stops copying.
 //!
 //! Unlike in etcd, a half-closed stream without watchers ends too. The Java client leaves one behind for each closed watch.
 
@@ -82,7 +83,7 @@ impl EtcdWatch {
         let budget = self.core.reads.memory().events();
         let open = async {
             let context = Context::of(&request, &self.core.handle)?;
-            self.core.handle.refuse_as_fenced()?;
+            self.core.handle.require_changes(requires_leader)?;
             let (requests, answers) = self.core.watch.open_within(budget);
             let (end, ended) = oneshot::channel();
             let responses = wrap(WatchStream {
@@ -105,7 +106,9 @@ impl EtcdWatch {
             .core
             .streamed(rpc!("Watch/Watch"), requires_leader, open)
             .await?;
-        Ok(holding(responses.into_inner(), Some(Held::within(budget))))
+        let mut response = holding(responses.into_inner(), Some(Held::within(budget)));
+        self.core.handle.ancestry().add_to(response.metadata_mut());
+        Ok(response)
     }
 }
 
@@ -118,6 +121,7 @@ async fn listen(
     mut end: oneshot::Sender<Status>,
 ) {
     let mut phase = core.phase.clone();
+    let requires_leader = context.require_leader;
     let why = {
         let asked = async {
             while let Some(request) = client.message().await? {
@@ -133,7 +137,7 @@ async fn listen(
         tokio::select! {
             Err(why) = asked => why,
             () = end.closed() => return,
-            why = core.handle.fenced() => why,
+            why = core.handle.end_of_changes(requires_leader) => why,
             why = core.handle.demoted() => why,
             _ = phase.wait_for(|phase| *phase >= Phase::Draining) => Status::from(ReadError::Stopped),
         }

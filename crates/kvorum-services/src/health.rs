@@ -5,6 +5,7 @@ use kvorum_port::http::Phase;
 use kvorum_proto::grpc_health::v1::health_check_response::ServingStatus;
 use kvorum_proto::grpc_health::v1::health_server::Health;
 use kvorum_proto::grpc_health::v1::{HealthCheckRequest, HealthCheckResponse};
+use kvorum_proto::site_claim::EXPECTATION;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
@@ -74,6 +75,10 @@ impl Health for HealthService {
         request: Request<HealthCheckRequest>,
     ) -> Result<Response<HealthCheckResponse>, Status> {
         let check = async {
+            // Until it has caught up, a member may not know its site, and kvorum's client would take it for another cluster.
+            if request.metadata().contains_key(EXPECTATION) && !self.0.handle.is_ready() {
+                return Ok(answer(ServingStatus::NotServing));
+            }
             match status_of(&self.0, &request.get_ref().service).await {
                 ServingStatus::ServiceUnknown => Err(Status::not_found("unknown service")),
                 status => Ok(answer(status)),

@@ -3,6 +3,7 @@
 
 use kvorum_model::Alarm;
 use kvorum_node::{AdminError, AdminRequest};
+use kvorum_proto::SNAPSHOT_LINEARIZABLE;
 use kvorum_proto::etcdserverpb::downgrade_request::DowngradeAction;
 use kvorum_proto::etcdserverpb::maintenance_server::Maintenance;
 use kvorum_proto::etcdserverpb::{self as pb, AlarmType, alarm_request::AlarmAction};
@@ -312,8 +313,13 @@ impl Maintenance for MaintenanceService {
     ) -> Result<Response<Self::SnapshotStream>, Status> {
         let requires_leader = requires_leader(request.metadata().as_ref());
         let open = async {
-            if !self.0.is_rescuer(&Context::of(&request, &self.0.handle)?)? {
+            let context = Context::of(&request, &self.0.handle)?;
+            if !self.0.is_rescuer(&context)? {
                 self.require_admin(&request).await?;
+            }
+            if request.metadata().contains_key(SNAPSHOT_LINEARIZABLE) {
+                self.0.barrier(&context).await?;
+                self.0.source_barrier(&context).await?;
             }
             let version = storage_version(&self.0.options.etcd.version);
             stream(&**self.0.handle.state(), request.metadata(), version)

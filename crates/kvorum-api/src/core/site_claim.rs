@@ -1,7 +1,7 @@
-//! Refuses the calls of a client that expects another site; see [`kvorum_proto::site_claim`].
+//! Tells clients which site and store they have reached. Refuses the calls of a client that expects another site; see [`kvorum_proto::site_claim`].
 
-use kvorum_mvcc::site::{Role, SiteId};
-use kvorum_proto::site_claim::{Expectation, SiteClaim};
+use kvorum_mvcc::site::{Reign, Role, SiteId};
+use kvorum_proto::site_claim::{Ancestry, Expectation, SiteClaim, fingerprint};
 use tonic::Status;
 
 use crate::replica::handle::ReplicaHandle;
@@ -10,6 +10,23 @@ use crate::replica::handle::ReplicaHandle;
 const SITES_MAKE_CLAIMS: u32 = 8;
 
 impl ReplicaHandle {
+    /// The sites that have written this store. It is empty until the cluster has its ID, and in a standby without data.
+    pub fn ancestry(&self) -> Ancestry {
+        let state = self.state();
+        let following = state.following();
+        let sites: Vec<SiteId> = match following.as_ref().and_then(|following| following.site.as_ref()) {
+            Some(site) => site.lineage.reign_ids().map(Reign::site_of).collect(),
+            None => vec![state.cluster().uuid as SiteId],
+        };
+        Ancestry(
+            sites
+                .into_iter()
+                .filter(|site| *site != 0)
+                .map(u64::from)
+                .collect(),
+        )
+    }
+
     /// Fails with this site's claim, unless the site meets the expectation in `header` or the cluster is no site.
     #[inline(never)]
     pub(crate) fn require_expected_site(&self, header: &[u8]) -> Result<(), Status> {
@@ -32,6 +49,7 @@ impl ReplicaHandle {
             return Ok(());
         }
 
+        let urls = cluster.members.values().flat_map(|member| &member.client_urls);
         let claim = SiteClaim {
             site: cluster.uuid as SiteId,
             is_primary,
@@ -39,6 +57,7 @@ impl ReplicaHandle {
             applied: state.facts().applied,
             members,
             reigns: site.lineage.reign_ids().collect(),
+            addresses: urls.map(|url| fingerprint(url)).collect(),
         };
         Err(claim.refusal())
     }

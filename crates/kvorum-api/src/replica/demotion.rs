@@ -9,6 +9,7 @@
 
 use std::time::{Duration, Instant};
 
+use kvorum_mvcc::follow;
 use kvorum_mvcc::site::Role;
 use kvorum_port::{Dismissal, Phase};
 use tokio::sync::watch;
@@ -21,6 +22,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const BALANCER_DELAY: Duration = Duration::from_secs(1);
 /// The time that a client gets to notice that its connection is closing. Until then it would resume its streams there.
 const CLIENT_DELAY: Duration = Duration::from_millis(500);
+/// For so long after its seal, and again after its demotion, a site invites kvorum's clients to retry their writes.
+const RETRY_WINDOW: Duration = Duration::from_secs(5);
 
 /// How far a member is with sending its clients away.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -60,7 +63,11 @@ impl Stage {
 #[derive(Default)]
 pub(super) struct Demotion {
     stage: watch::Sender<Stage>,
-    is_fenced: watch::Sender<bool>,
+    /// The last poll at which the site was the primary, and the last one at which it was that or sealed.
+    was_primary: watch::Sender<Option<Instant>>,
+    was_source: watch::Sender<Option<Instant>>,
+    /// Whether the site is fenced, and whether it has stopped copying.
+    standstill: watch::Sender<(bool, bool)>,
     end_of_streams: watch::Sender<()>,
 }
 
@@ -71,10 +78,21 @@ impl ReplicaHandle {
         let is_running = || *phase.borrow() < Phase::Draining;
         while is_running() {
             let role = self.role_for_clients();
-            let is_fenced = matches!(role, Role::Fenced { .. });
+            let standstill = (
+                matches!(role, Role::Fenced { .. }),
+                self.stopped_copying().is_some(),
+            );
             demotion
-                .is_fenced
-                .send_if_modified(|known| std::mem::replace(known, is_fenced) != is_fenced);
+                .standstill
+                .send_if_modified(|known| std::mem::replace(known, standstill) != standstill);
+
+            // A new standby also counts as a primary until it has applied its first entries.
+            if role.is_source() && self.state().following().is_some() {
+                demotion.was_source.send_replace(Some(Instant::now()));
+                if role == Role::Writer {
+                    demotion.was_primary.send_replace(Some(Instant::now()));
+                }
+            }
 
             let before = *demotion.stage.borrow();
             let after = before.next(role, Instant::now());
@@ -109,20 +127,43 @@ impl ReplicaHandle {
         self.state().is_following() && *self.demotion().stage.borrow() != Stage::Settled
     }
 
-    /// Fails at a fenced site, whose watchers would wait for ever.
-    pub fn refuse_as_fenced(&self) -> Result<(), Status> {
-        match self.role_for_clients() {
-            Role::Fenced { .. } => Err(self.standby_refusal()),
+    /// Whether a load balancer may be about to send this site's clients to a new primary.
+    pub(super) fn has_just_switched(&self) -> bool {
+        let since = match self.role_for_clients() {
+            Role::Sealed { .. } => *self.demotion().was_primary.borrow(),
+            Role::Standby => *self.demotion().was_source.borrow(),
+            Role::Writer | Role::Fenced { .. } => None,
+        };
+        since.is_some_and(|since| since.elapsed() < RETRY_WINDOW)
+    }
+
+    /// Why this standby has stopped copying its primary, if it has.
+    fn stopped_copying(&self) -> Option<String> {
+        let following = self.state().following()?;
+        (following.phase == follow::Phase::Stopped).then(|| following.why.clone())
+    }
+
+    /// Fails at a site that gets no further changes, where a watcher would wait for ever.
+    ///
+    /// etcd's clients do not resume a watch after the error of a fenced site, which is right: they may have seen events that the
+    /// new primary lacks. A stopped standby refuses only callers that require a leader, so others can still replay its history.
+    pub fn require_changes(&self, requires_leader: bool) -> Result<(), Status> {
+        if matches!(self.role_for_clients(), Role::Fenced { .. }) {
+            return Err(self.standby_refusal());
+        }
+        match self.stopped_copying() {
+            Some(why) if requires_leader => Err(Status::unavailable(format!(
+                "kvorum: this standby has stopped copying, so watch its primary instead: {why}"
+            ))),
             _ => Ok(()),
         }
     }
 
-    /// Waits until this site is fenced, and returns the error for a call that waits for changes. etcd's clients do not resume
-    /// a watch after it, which is right: they may have seen events that the new primary lacks.
-    pub async fn fenced(&self) -> Status {
-        let mut changes = self.demotion().is_fenced.subscribe();
+    /// Waits until [`ReplicaHandle::require_changes`] fails, and returns its error.
+    pub async fn end_of_changes(&self, requires_leader: bool) -> Status {
+        let mut changes = self.demotion().standstill.subscribe();
         loop {
-            if let Err(refusal) = self.refuse_as_fenced() {
+            if let Err(refusal) = self.require_changes(requires_leader) {
                 return refusal;
             }
             changes.changed().await.expect("this handle keeps the sender");

@@ -3,7 +3,9 @@
 use std::time::Instant;
 
 use kvorum_mvcc::site::{Role, Site};
+use kvorum_proto::site_claim::JUST_SWITCHED;
 use kvorum_proto::{Outcome, Reason};
+use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 
 use crate::names::site_name;
@@ -24,7 +26,7 @@ impl ReplicaHandle {
     #[cold]
     pub fn standby_refusal(&self) -> Status {
         let following = self.state().following();
-        let refusal = match following.as_ref().and_then(|following| following.site.as_ref()) {
+        let mut refusal = match following.as_ref().and_then(|following| following.site.as_ref()) {
             Some(site) if site.role == Role::Writer => {
                 Status::unavailable(format!("kvorum: {}", elsewhere(site)))
             }
@@ -35,6 +37,11 @@ impl ReplicaHandle {
                  run `kvorum promote`",
             ),
         };
+        if self.has_just_switched() {
+            refusal
+                .metadata_mut()
+                .insert(JUST_SWITCHED, MetadataValue::from_static("1"));
+        }
         Outcome::NotApplied.mark(refusal)
     }
 }
