@@ -164,7 +164,7 @@ impl ClientArgs {
             )));
         }
         let client = self.identity()?.client(self.given_endpoints(), timeout)?;
-        tokio::spawn(tell_why_it_waits(client.clone(), timeout));
+        tokio::spawn(crate::outage::report(client.clone(), NOTICE_DELAY));
         Ok(client)
     }
 
@@ -228,26 +228,5 @@ impl ClientArgs {
     /// True if the output format is [`Format::Raw`].
     pub fn raw(&self) -> bool {
         self.output == Format::Raw
-    }
-}
-
-/// Tells the user on standard error why requests get no response, and how long they are retried. Prints one line per
-/// outage. Runs until the command ends.
-async fn tell_why_it_waits(client: Client, timeout: Duration) {
-    let mut reported = None;
-    loop {
-        tokio::time::sleep(NOTICE_DELAY / 10).await;
-        match client.trouble() {
-            None => reported = None,
-            Some(trouble) if reported != Some(trouble.since) && trouble.since.elapsed() >= NOTICE_DELAY => {
-                reported = Some(trouble.since);
-                let timeout = format_duration(timeout);
-                eprintln!(
-                    "no answer yet: {}; retrying for up to {timeout}",
-                    crate::advice::text(&trouble.message)
-                );
-            }
-            Some(_) => {}
-        }
     }
 }

@@ -18,6 +18,7 @@ pub mod failure;
 pub mod help;
 pub mod moment;
 pub mod new_file;
+pub mod outage;
 pub mod password;
 pub mod permitted;
 pub mod print;

@@ -91,6 +91,12 @@ impl Failure {
     }
 }
 
+/// The result of [`Client::read_once`].
+pub(crate) enum Reply {
+    Answer(Route, Bytes),
+    Refusal(Status),
+}
+
 /// A request that can be sent again.
 #[derive(Clone)]
 pub(crate) struct Call {
@@ -495,19 +501,19 @@ impl Client {
         Error::Unavailable { message }
     }
 
-    /// Makes one attempt of a read at the preferred endpoint. Returns the status if the server refused it, and the
-    /// message if no server answered. After the latter, the next endpoint is preferred.
-    pub(crate) async fn read_once(&self, call: &Call, at_most: Duration) -> Result<Option<Status>, String> {
+    /// Makes one attempt of a read at the preferred endpoint. Returns the server's answer or refusal, and fails with a
+    /// message if there is neither. After a failure, the next endpoint is preferred.
+    pub(crate) async fn read_once(&self, call: &Call, at_most: Duration) -> Result<Reply, String> {
         let mut attempts = Attempts::new(self, Access::Read, Instant::now() + at_most);
         loop {
-            match attempts.one(call, None, at_most).await {
-                Ok(_) => return Ok(None),
+            match attempts.attempt(call, None, at_most).await {
+                Ok((route, answer)) => return Ok(Reply::Answer(route, answer)),
                 Err(failure) if attempts.relogin(&failure).is_some() => {}
                 Err(Failure {
                     verdict: Verdict::Refused,
                     status: Some(status),
                     ..
-                }) => return Ok(Some(status)),
+                }) => return Ok(Reply::Refusal(status)),
                 Err(failure) => return Err(failure.message),
             }
         }
@@ -602,14 +608,19 @@ impl<'a> Attempts<'a> {
     ) -> Result<Bytes, Failure> {
         let result = self.attempt(call, permit, at_most).await;
         let message = match &result {
-            Err(failure) if matches!(failure.verdict, Verdict::Retry | Verdict::Unknown) => {
+            Err(failure)
+                if matches!(
+                    failure.verdict,
+                    Verdict::Retry | Verdict::Unknown | Verdict::Elsewhere
+                ) =>
+            {
                 Some(failure.message.as_str())
             }
             _ => None,
         };
         self.client.note_attempt(self.started, message);
         self.said = message.map(str::to_owned);
-        result
+        result.map(|(_, answer)| answer)
     }
 
     async fn attempt(
@@ -617,14 +628,14 @@ impl<'a> Attempts<'a> {
         call: &Call,
         permit: Option<&Permit>,
         at_most: Duration,
-    ) -> Result<Bytes, Failure> {
+    ) -> Result<(Route, Bytes), Failure> {
         self.in_this_round += 1;
         let client = self.client;
         loop {
-            let route = client.route(self.access, self.remaining()).await;
+            let route = client.route(self.access, self.remaining().min(at_most)).await;
             let route = route.map_err(|why| Failure::unsent(why, Verdict::Refused))?;
             let mut failure = match self.send(route, call, permit, at_most).await {
-                Ok(answer) => return Ok(answer),
+                Ok(answer) => return Ok((route, answer)),
                 Err(failure) => failure,
             };
 
@@ -711,13 +722,13 @@ impl<'a> Attempts<'a> {
 
     /// Whether this round has endpoints that were not tried yet.
     fn has_others(&self) -> bool {
-        self.in_this_round < self.client.inner.endpoints.len()
+        self.in_this_round < self.client.inner.endpoints.round()
     }
 
     /// Waits before the next attempt, or fails with the last error.
     async fn pause(&mut self, message: String) -> Result<(), Error> {
         let now = Instant::now();
-        let is_round_over = self.in_this_round >= self.client.inner.endpoints.len();
+        let is_round_over = self.in_this_round >= self.client.inner.endpoints.round();
         if let Some(refusal) = self.refused.take_if(|_| is_round_over) {
             return Err(rejected(&refusal));
         }

@@ -2,7 +2,7 @@
 
 use tokio::time::Instant;
 
-use crate::call::Call;
+use crate::call::{Call, Reply};
 use crate::error::rejected;
 use crate::proto::etcd;
 use crate::{Client, Error, ErrorKind, Options};
@@ -38,11 +38,14 @@ impl Client {
         for left in (1..=self.inner.endpoints.len()).rev() {
             let remaining = deadline.saturating_duration_since(Instant::now());
             match self.read_once(&call, remaining.div_f64(left as f64)).await {
-                Ok(refusal) => {
+                Ok(Reply::Answer(..)) => return Ok(self),
+                Ok(Reply::Refusal(status)) => {
+                    let error = rejected(&status);
                     // etcd shows its status only to root. Other users are connected all the same.
-                    let error = refusal.as_ref().map(rejected);
-                    let error = error.filter(|error| error.kind() != ErrorKind::PermissionDenied);
-                    return error.map_or(Ok(self), Err);
+                    return match error.kind() {
+                        ErrorKind::PermissionDenied => Ok(self),
+                        _ => Err(error),
+                    };
                 }
                 Err(message) => failures.push(message),
             }

@@ -1,10 +1,14 @@
 //! The servers of the cluster: parsed endpoints, one connection to each, and the one that is currently preferred.
+//!
+//! A *position* counts through the endpoints, lap after lap. In each lap, a name stands for the next of its addresses.
 
 use std::io;
+use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use kvorum_tls::{Connector, Refused, dns, open, open_plain};
+use kvorum_tls::{ClientTls, Dialer, Refused, dns, open};
 use tonic::transport::{Channel, Endpoint as Transport};
 
 use crate::TlsOptions;
@@ -12,7 +16,9 @@ use crate::error::Error;
 use crate::shared::Shared;
 use crate::words::{BAD_ENDPOINT, NOT_CONNECTED};
 
-/// Time limit for opening a connection.
+/// So many addresses of a name get a connection of their own. Further ones are used only if these accept none.
+const ADDRESSES_MAX: usize = 8;
+/// Time limit for opening a connection. With TLS it is twice as long, because the handshake needs further round trips.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// A connection with calls in progress is probed after this time without data (etcd allows no shorter one).
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
@@ -28,8 +34,10 @@ pub(crate) struct Endpoint {
     /// `host:port`, with `https://` if it is reached by TLS; or `unix://PATH`.
     pub(crate) name: String,
     transport: Transport,
-    /// Opens TLS connections; `None` for plaintext.
-    secure: Option<Connector>,
+    /// `None` for a Unix socket.
+    dialer: Option<Arc<Dialer>>,
+    /// Which of the host's addresses this is.
+    rank: usize,
     connection: Shared<Channel, Unreachable>,
 }
 
@@ -68,7 +76,8 @@ fn without_user(address: &str) -> &str {
 }
 
 impl Endpoint {
-    fn parse(text: &str, tls: &TlsOptions) -> Result<Self, Error> {
+    /// Returns one server for each address that the endpoint may have.
+    fn parse(text: &str, tls: &TlsOptions) -> Result<Vec<Self>, Error> {
         let malformed = |why: &str| {
             let text = without_user(text);
             Error::Config(format!(
@@ -80,7 +89,7 @@ impl Endpoint {
             let transport = Transport::from_shared(name.clone()).ok();
             let transport = transport.filter(|_| !path.is_empty());
             let transport = transport.ok_or_else(|| malformed("has no socket path"))?;
-            return Ok(Endpoint::new(name, transport, None));
+            return Ok(vec![Endpoint::new(name, transport, None, 0)]);
         }
         let (is_secure, address) = tls
             .endpoint(text)
@@ -91,27 +100,32 @@ impl Endpoint {
         let Some((host, port)) = parts.filter(|(_, port)| *port > 0) else {
             return Err(malformed("has no host and port"));
         };
-        let secure = match is_secure {
-            true => Some(Connector {
-                config: tls.config(kvorum_tls::HTTP_2).map_err(Error::Config)?,
-                host: host.trim_matches(['[', ']']).to_owned(),
-                port,
-            }),
-            false => None,
-        };
+        let host = host.trim_matches(['[', ']']);
+        let secure = is_secure.then(|| ClientTls::open(tls, &[kvorum_tls::HTTP_2]));
+        let dialer = Dialer::new(host, port, secure.transpose().map_err(Error::Config)?);
         let scheme = if is_secure { "https" } else { "http" };
         let url = format!("{scheme}://{address}");
         let transport = Transport::from_shared(url.clone()).map_err(|_| malformed("is not an address"))?;
         let name = if is_secure { url } else { address.to_owned() };
-        Ok(Endpoint::new(name, transport, secure))
+        let ranks = if host.parse::<IpAddr>().is_ok() {
+            1
+        } else {
+            ADDRESSES_MAX
+        };
+        let server = |rank| Endpoint::new(name.clone(), transport.clone(), Some(dialer.clone()), rank);
+        Ok((0..ranks).map(server).collect())
     }
 
-    fn new(name: String, transport: Transport, secure: Option<Connector>) -> Self {
+    fn new(name: String, transport: Transport, dialer: Option<Arc<Dialer>>, rank: usize) -> Self {
+        let connect_timeout = match name.starts_with("https://") {
+            true => 2 * CONNECT_TIMEOUT,
+            false => CONNECT_TIMEOUT,
+        };
         // `kvorum top` shows it.
         let transport = transport
             .user_agent(concat!("kvorum/", env!("CARGO_PKG_VERSION")))
             .expect("a version is a valid header")
-            .connect_timeout(CONNECT_TIMEOUT)
+            .connect_timeout(connect_timeout)
             .tcp_nodelay(true)
             .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
             .keep_alive_timeout(KEEPALIVE_TIMEOUT)
@@ -120,7 +134,8 @@ impl Endpoint {
         Endpoint {
             name,
             transport,
-            secure,
+            dialer,
+            rank,
             connection: Shared::default(),
         }
     }
@@ -129,13 +144,12 @@ impl Endpoint {
     /// them give up: the next caller then finds the connection open.
     pub(crate) async fn channel(&self, at_most: Duration) -> Result<Channel, Unreachable> {
         let connect = || {
-            let (transport, secure) = (self.transport.clone(), self.secure.clone());
+            let opening = match self.dialer.clone() {
+                Some(dialer) => dialer.open(self.transport.clone(), self.rank),
+                None => open(self.transport.clone(), None),
+            };
             let name = self.name.clone();
             async move {
-                let opening = match secure.is_some() || name.starts_with("unix://") {
-                    true => open(transport, secure),
-                    false => open_plain(transport),
-                };
                 opening.await.map_err(|why| Unreachable {
                     message: match is_timeout(&why) {
                         true => timed_out(&name, &deepest(&why)),
@@ -147,10 +161,15 @@ impl Endpoint {
         };
         match tokio::time::timeout(at_most, self.connection.get(connect)).await {
             Ok(Some(connected)) => connected,
-            Ok(None) | Err(_) => Err(Unreachable {
-                message: timed_out(&self.name, "no answer"),
-                is_final: false,
-            }),
+            Ok(None) | Err(_) => Err(self.silence()),
+        }
+    }
+
+    /// The error if this server has not responded in time.
+    pub(crate) fn silence(&self) -> Unreachable {
+        Unreachable {
+            message: timed_out(&self.name, "no answer"),
+            is_final: false,
         }
     }
 
@@ -198,7 +217,8 @@ fn deepest(error: &dyn std::error::Error) -> String {
 /// All servers, one of which is preferred until it fails.
 #[derive(Debug)]
 pub(crate) struct Endpoints {
-    all: Vec<Endpoint>,
+    /// For each given endpoint, its servers by rank.
+    all: Vec<Vec<Endpoint>>,
     preferred: AtomicUsize,
 }
 
@@ -221,8 +241,30 @@ impl Endpoints {
         self.all.len()
     }
 
+    /// The number of consecutive positions that cover all addresses of all endpoints.
+    pub(crate) fn round(&self) -> usize {
+        let laps = (0..self.len()).map(|index| self.address_count(index)).max();
+        self.len() * laps.unwrap_or(1)
+    }
+
+    /// How many addresses the endpoint at `position` is known to have; at least 1.
+    pub(crate) fn address_count(&self, position: usize) -> usize {
+        let servers = &self.all[position % self.len()];
+        let dialer = servers[0].dialer.as_ref();
+        dialer.map_or(1, |dialer| dialer.address_count().clamp(1, servers.len()))
+    }
+
+    /// Whether there is more than one server. A single name is looked up to find that out.
+    pub(crate) async fn has_choice(&self) -> bool {
+        if let (1, Some(dialer)) = (self.len(), &self.at(0).dialer) {
+            // The first attempt to connect reports a failure.
+            let _ = dialer.resolve().await;
+        }
+        self.round() > 1
+    }
+
     pub(crate) fn names(&self) -> Vec<String> {
-        self.all.iter().map(|endpoint| endpoint.name.clone()).collect()
+        self.all.iter().map(|servers| servers[0].name.clone()).collect()
     }
 
     /// The preferred one, with its position for [`Endpoints::failed`].
@@ -232,7 +274,8 @@ impl Endpoints {
     }
 
     pub(crate) fn at(&self, position: usize) -> &Endpoint {
-        &self.all[position % self.all.len()]
+        let lap = position / self.len();
+        &self.all[position % self.len()][lap % self.address_count(position)]
     }
 
     /// The endpoint at `position` failed. Prefers the next one, unless another call has already changed the preference.

@@ -31,12 +31,11 @@ pub enum Error {
     },
     /// Changes that a watcher needs are compacted, so it would miss some. Read the present state, and watch from the
     /// revision after it, as [`Client::follow`](crate::Client::follow) does.
-    #[error(
-        "cannot watch from there: changes before revision {compact_revision} are compacted; read the present state, \
-         then watch from the revision after it"
-    )]
+    ///
+    /// A watcher also gets this error if its cluster was recreated or restored, which discards its whole history.
+    #[error("{}; read the present state, then watch from the revision after it", missing_history(*.compact_revision))]
     Compacted {
-        /// The oldest revision that can still be watched and read.
+        /// The oldest revision that can still be watched and read; 0 if the cluster has another history now.
         compact_revision: i64,
     },
     /// An endpoint or an option is malformed.
@@ -45,6 +44,14 @@ pub enum Error {
     /// An answer is invalid: the server uses another protocol, or there is a bug.
     #[error("unexpected answer: {0}")]
     Protocol(String),
+}
+
+fn missing_history(compact_revision: i64) -> String {
+    match compact_revision {
+        0 => "cannot resume the watch: the cluster was recreated or restored, and has another history now"
+            .to_owned(),
+        _ => format!("cannot watch from there: changes before revision {compact_revision} are compacted"),
+    }
 }
 
 impl Error {

@@ -125,7 +125,9 @@ impl Exporting {
             match step {
                 Ok(records) if records.is_empty() => {}
                 Ok(records) => {
-                    self.failing_since = None;
+                    if let Some(since) = self.failing_since.take() {
+                        self.client.note_attempt(since, None);
+                    }
                     return Ok(Some(records));
                 }
                 Err(Cut::Refused(error)) => {
@@ -138,6 +140,7 @@ impl Exporting {
                 Err(Cut::Lost(message)) => {
                     self.close();
                     let since = *self.failing_since.get_or_insert_with(Instant::now);
+                    self.client.note_attempt(since, Some(&message));
                     if since.elapsed() >= self.client.timeout {
                         self.failing_since = None;
                         return Err(Error::Unavailable { message });

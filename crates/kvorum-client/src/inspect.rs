@@ -195,7 +195,7 @@ impl Client {
         F: Future<Output = Result<A, Error>>,
     {
         let code = Code::Unimplemented;
-        for _ in 0..self.inner.endpoints.len() {
+        for _ in 0..self.inner.endpoints.round() {
             match send().await {
                 Err(Error::Rejected { code: found, message })
                     if found == code && !Reason::PeerPort.is_in(&message) => {}

@@ -90,6 +90,7 @@ mod call;
 mod claim;
 mod cluster;
 mod connect;
+mod continuity;
 mod discovery;
 mod endpoint;
 mod error;
@@ -102,6 +103,7 @@ mod kind;
 mod lease;
 mod login;
 mod maintenance;
+mod outage;
 mod pages;
 mod queue;
 mod renewal;
@@ -118,10 +120,8 @@ mod watch;
 #[doc(hidden)]
 pub mod words;
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
-
-use tokio::time::Instant;
 
 pub use auth::permission;
 pub use bytes::Bytes;
@@ -137,6 +137,8 @@ pub use kvorum_tls::ClientOptions as TlsOptions;
 use lease::RandomIds;
 pub use login::Credentials;
 use login::{Login, Token};
+use outage::Outage;
+pub use outage::Trouble;
 pub use proto::mvcc::KeyValue;
 use proto::{etcd, v1};
 pub use queue::Observer;
@@ -145,6 +147,7 @@ use routing::Routing;
 use session::Sessions;
 #[doc(hidden)]
 pub use site::Pieces;
+pub use snapshot::{SavedSnapshot, SnapshotFormat};
 pub use tonic::Code;
 pub use txn::{Committed, Condition, Op, Txn};
 pub use updates::{Update, Updates};
@@ -181,7 +184,8 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Servers as `host:port`, `http://host:port`, `https://host:port`, or `unix://PATH` for a Unix socket without TLS.
-    /// They are tried in this order.
+    /// They are tried in this order, but the first call does not wait for a slow one if a later one responds. A name stands for
+    /// all of its addresses.
     pub endpoints: Vec<String>,
     /// Time limit of a call, over all attempts.
     pub timeout: Duration,
@@ -203,15 +207,6 @@ impl Default for Options {
             credentials: None,
         }
     }
-}
-
-/// Why a call that is being retried has no answer yet; see [`Client::trouble`].
-#[derive(Clone, Debug)]
-pub struct Trouble {
-    /// When the first of the waiting calls began.
-    pub since: Instant,
-    /// The error of the last attempt, with its endpoint. One line.
-    pub message: String,
 }
 
 /// A handle on a cluster; cheap to clone, and clones share connections and sessions.
@@ -236,7 +231,7 @@ struct Inner {
     login: Option<Login>,
     /// Sent with each request in place of the token of a login.
     token: Option<Token>,
-    trouble: Mutex<Option<Trouble>>,
+    outage: Mutex<Option<Outage>>,
 }
 
 /// The `key` and `range_end` of a prefix in etcd's convention; of all keys if it is empty.
@@ -274,7 +269,8 @@ impl Client {
         Client::over_tls(options, &TlsOptions::default())
     }
 
-    /// A client with certificates for `https://`. If anything is set in `tls`, `host:port` means TLS, too.
+    /// A client with certificates for `https://`. If anything is set in `tls`, `host:port` means TLS, too. New
+    /// connections use renewed files.
     ///
     /// # Errors
     /// As [`Client::new`], and if a file of certificates cannot be used.
@@ -299,10 +295,11 @@ impl Client {
     }
 
     fn build(options: Options, tls: &TlsOptions, token: Option<Token>) -> Result<Self, Error> {
+        let endpoints = Endpoints::parse(&options.endpoints, tls)?;
         Ok(Client {
             inner: Arc::new(Inner {
-                endpoints: Endpoints::parse(&options.endpoints, tls)?,
-                routing: Routing::new(options.endpoints.len()),
+                routing: Routing::new(&endpoints.names()),
+                endpoints,
                 timeout: options.timeout,
                 attempt_timeout: options.attempt_timeout,
                 use_sessions: options.sessions,
@@ -311,7 +308,7 @@ impl Client {
                 claims: Claims::default(),
                 login: options.credentials.map(Login::new),
                 token,
-                trouble: Mutex::default(),
+                outage: Mutex::default(),
             }),
             timeout: options.timeout,
         })
@@ -349,23 +346,6 @@ impl Client {
     /// The endpoints as `host:port`, `https://host:port` or `unix://PATH`.
     pub fn endpoints(&self) -> Vec<String> {
         self.inner.endpoints.names()
-    }
-
-    /// The error of the last attempt while calls are retried; `None` once a server has answered. For programs that tell
-    /// users why they wait.
-    pub fn trouble(&self) -> Option<Trouble> {
-        // A panic cannot leave the value half changed.
-        let trouble = self.inner.trouble.lock().unwrap_or_else(PoisonError::into_inner);
-        trouble.clone()
-    }
-
-    /// Records the end of an attempt for a call that began at `since`: its error, or `None` if a server answered.
-    fn note_attempt(&self, since: Instant, message: Option<&str>) {
-        let mut trouble = self.inner.trouble.lock().unwrap_or_else(PoisonError::into_inner);
-        *trouble = message.map(|message| Trouble {
-            since: trouble.as_ref().map_or(since, |trouble| trouble.since),
-            message: message.to_owned(),
-        });
     }
 
     /// Writes one key. [`IntoBytes`] lists the types of `key` and `value`.

@@ -14,7 +14,7 @@ use crate::proto::election::election_client::ElectionClient;
 use crate::proto::{EtcdError, election, lock};
 use crate::routing::{Access, Redirect, Route};
 use crate::shared::{Source, Steps, to_the_end};
-use crate::{Client, Error};
+use crate::{Client, Error, KeyValue};
 
 impl Client {
     /// Waits until the lease holds the lock `name`, without a deadline. With `lease` 0, the call creates a lease of 60
@@ -104,8 +104,8 @@ impl Client {
             client: self.clone(),
             name: name.into(),
             stream: None,
-            seen: (0, 0),
-            reign: None,
+            seen: None,
+            is_new_stream: false,
             backoff: Backoff::new(),
             failed: false,
             logins: 0,
@@ -151,7 +151,7 @@ impl Client {
                 }
                 _ => {}
             }
-            self.note_attempt(started, Some(&describe(&status)));
+            self.note_endless_attempt(started, Some(&describe(&status)));
             tokio::time::sleep(backoff.next()).await;
         }
         Err(Error::Unavailable {
@@ -222,11 +222,10 @@ struct Observing {
     client: Client,
     name: Bytes,
     stream: Option<(Route, Streaming<election::LeaderResponse>)>,
-    /// The create revision and the mod revision of the last delivered key. The latter alone does not order leaders: the
-    /// next leader may have written its key before the last proclamation of this one.
-    seen: (i64, i64),
-    /// The reign of the last primary that accepted the observer.
-    reign: Option<u64>,
+    /// The last delivered key.
+    seen: Option<KeyValue>,
+    /// Whether the stream has yet to deliver its first answer, which is a linearizable read.
+    is_new_stream: bool,
     backoff: Backoff,
     /// The last attempt failed, so a pause comes before the next one.
     failed: bool,
@@ -260,12 +259,13 @@ impl Source for Observing {
                     Ok(Some(answer)) => {
                         self.client.note_attempt(started, None);
                         self.logins = 0;
-                        let revisions = answer
-                            .kv
-                            .as_ref()
-                            .map_or((0, 0), |kv| (kv.create_revision, kv.mod_revision));
-                        if revisions > self.seen {
-                            self.seen = revisions;
+                        // A cluster that was recreated or restored may be at lower revisions.
+                        let is_news = match std::mem::take(&mut self.is_new_stream) {
+                            true => answer.kv != self.seen,
+                            false => succession(answer.kv.as_ref()) > succession(self.seen.as_ref()),
+                        };
+                        if is_news {
+                            self.seen.clone_from(&answer.kv);
                             return Ok(answer);
                         }
                         continue;
@@ -294,10 +294,8 @@ impl Source for Observing {
                     };
                     match self.client.attempt_to_wait(Access::Read, open).await {
                         Ok((route, stream)) => {
-                            if self.client.has_diverged(route, self.reign) {
-                                self.seen = (0, 0);
-                            }
-                            self.reign = route.reign().or(self.reign);
+                            self.client.note_attempt(started, None);
+                            self.is_new_stream = true;
                             self.stream = Some((route, stream));
                             continue;
                         }
@@ -316,9 +314,16 @@ impl Source for Observing {
             ) {
                 return Err(rejected(&status));
             }
-            self.client.note_attempt(started, Some(&describe(&status)));
+            self.client
+                .note_endless_attempt(started, Some(&describe(&status)));
         }
     }
+}
+
+/// Orders the keys of leaders. The mod revision alone does not: the next leader may have written its key before the last
+/// proclamation of this one.
+fn succession(key: Option<&KeyValue>) -> Option<(i64, i64)> {
+    key.map(|key| (key.create_revision, key.mod_revision))
 }
 
 #[cfg(test)]

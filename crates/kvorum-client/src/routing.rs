@@ -1,31 +1,31 @@
 //! Chooses the endpoint of each attempt, so that a client with the endpoints of several sites follows the primary.
 //!
-//! A call names the site that it expects ([`kvorum_proto::site_claim`]). When a site refuses it, the client *surveys* its
-//! endpoints: it requests the claims of all of them. A client that never meets a site never surveys.
+//! A call names the site that it expects ([`kvorum_proto::site_claim`]). A client with several servers [surveys](survey) them
+//! before its first call, and again when a site refuses one.
 
 mod access;
 mod site_map;
+mod survey;
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use kvorum_proto::Reason;
-use kvorum_proto::site_claim::{Expectation, SiteClaim};
+use kvorum_proto::site_claim::{Expectation, JUST_SWITCHED, SiteClaim};
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout, timeout_at};
 use tonic::{Code, Request, Status};
 
 pub(crate) use self::access::Access;
-use self::site_map::{Probe, SiteMap, Usable};
+use self::site_map::{SiteMap, Usable};
+use self::survey::Probed;
 use crate::Client;
-use crate::call::Call;
 use crate::endpoint::Unreachable;
-use crate::error::{Verdict, judge, restored};
-use crate::proto::v1::SiteStatusRequest;
+use crate::error::restored;
 use crate::shared::Shared;
 
-/// Time limit of a survey for connecting to an endpoint, and again for its response.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// With less time left, a write stops waiting for a load balancer, so that it fails with the refusal and not with a timeout.
+const BALANCER_RETRY_MIN: Duration = Duration::from_millis(750);
 /// A client in use surveys this often, because a replaced primary refuses nothing until it is fenced.
 const SURVEY_INTERVAL: Duration = Duration::from_secs(5);
 /// The interval while the usable endpoints fail.
@@ -36,17 +36,28 @@ const SURVEY_INTERVAL_FAILING: Duration = Duration::from_millis(200);
 pub(crate) struct Routing {
     map: watch::Sender<SiteMap>,
     survey: Shared<(), ()>,
+    /// The last probe of each endpoint.
+    probes: Vec<Shared<Probed, ()>>,
     /// When the last survey began.
     surveyed: Mutex<Instant>,
 }
 
 impl Routing {
-    pub(crate) fn new(endpoints: usize) -> Self {
+    pub(crate) fn new(endpoints: &[String]) -> Self {
         Routing {
             map: watch::Sender::new(SiteMap::new(endpoints)),
             survey: Shared::default(),
+            probes: endpoints.iter().map(|_| Shared::default()).collect(),
             surveyed: Mutex::new(Instant::now()),
         }
+    }
+
+    fn is_surveyed(&self) -> bool {
+        self.map.borrow().is_surveyed()
+    }
+
+    pub(crate) fn has_sites(&self) -> bool {
+        self.map.borrow().has_sites()
     }
 
     /// Starts the next interval between surveys, if the current one has lasted for `interval`.
@@ -65,6 +76,7 @@ impl Routing {
 pub(crate) struct Route {
     /// The position among the client's endpoints.
     pub(crate) position: usize,
+    access: Access,
     expectation: Option<Expectation>,
 }
 
@@ -92,7 +104,7 @@ impl Route {
 pub(crate) enum Redirect {
     /// The client has met its first site. Nothing has failed.
     FirstContact,
-    /// Another listed site is the primary, or may become it soon.
+    /// Another site is the primary or may become it soon, and the client has a way to it.
     Retry,
     /// The servers make no claims, so each endpoint gets one attempt.
     TryOthers,
@@ -108,12 +120,18 @@ pub(crate) fn needs_primary(status: &Status) -> bool {
 }
 
 impl Client {
-    /// The route of the next attempt. If no endpoint is usable, waits `at_most` for a survey before it fails.
+    /// The route of the next attempt. Waits `at_most` for the first survey, or for another one if no endpoint is usable.
     pub(crate) async fn route(&self, access: Access, at_most: Duration) -> Result<Route, Unreachable> {
-        if let Some(route) = self.known_route(access) {
+        let may_choose = || access == Access::Direct || self.inner.routing.is_surveyed();
+        if may_choose()
+            && let Some(route) = self.known_route(access)
+        {
             return Ok(route);
         }
         self.survey(at_most).await;
+        if !may_choose() {
+            return Err(self.inner.endpoints.preferred().1.silence());
+        }
         self.known_route(access).ok_or_else(|| Unreachable {
             message: self
                 .inner
@@ -132,6 +150,7 @@ impl Client {
         if endpoints.len() == 1 {
             return Some(Route {
                 position: preferred,
+                access,
                 expectation: None,
             });
         }
@@ -146,6 +165,7 @@ impl Client {
             };
             Some(Route {
                 position,
+                access,
                 expectation,
             })
         })?;
@@ -166,6 +186,28 @@ impl Client {
         status: &Status,
         at_most: Duration,
     ) -> Option<Redirect> {
+        let deadline = Instant::now() + at_most;
+        let redirect = self.redirect_among_endpoints(route, status, at_most).await;
+        let awaits_balancer = route.access == Access::Write
+            && status.metadata().contains_key(JUST_SWITCHED)
+            && Instant::now() + BALANCER_RETRY_MIN < deadline;
+        if redirect.is_none() && awaits_balancer {
+            // A load balancer routes connections, not requests.
+            self.inner.endpoints.at(route.position).disconnect();
+            // The old primary is about to close its connections, and resets those that have sent nothing yet. That must hit a
+            // probe, because it would leave the outcome of a write unknown.
+            let _ = timeout_at(deadline - BALANCER_RETRY_MIN, self.probe(route.position)).await;
+            return Some(Redirect::Retry);
+        }
+        redirect
+    }
+
+    async fn redirect_among_endpoints(
+        &self,
+        route: Route,
+        status: &Status,
+        at_most: Duration,
+    ) -> Option<Redirect> {
         let expectation = route.expectation?;
         let has_claim = SiteClaim::of(status).is_some();
         if !has_claim && !needs_primary(status) {
@@ -174,10 +216,9 @@ impl Client {
         self.survey(at_most).await;
 
         let map = self.inner.routing.map.borrow();
-        let is_first = matches!(expectation, Expectation::Standby(_) | Expectation::NoSite);
-        if has_claim && is_first && map.has_sites() {
+        if has_claim && expectation == Expectation::NoSite && map.has_sites() {
             Some(Redirect::FirstContact)
-        } else if has_claim || map.spans_sites() {
+        } else if has_claim || map.spans_sites() || map.awaits_stranger() {
             Some(Redirect::Retry)
         } else {
             (!map.has_sites()).then_some(Redirect::TryOthers)
@@ -242,65 +283,6 @@ impl Client {
         if map.has_sites() && !map.is_one_site() && self.inner.routing.begin_interval(interval) {
             let client = self.clone();
             tokio::spawn(async move { client.survey(Duration::ZERO).await });
-        }
-    }
-
-    /// Starts a survey or joins the running one. It continues in the background after `at_most`.
-    async fn survey(&self, at_most: Duration) {
-        let survey = &self.inner.routing.survey;
-        survey.forget();
-        let start = || {
-            let client = self.clone();
-            async move {
-                client.probe_all().await;
-                Ok(())
-            }
-        };
-        // Without a result, the caller continues with the previous map.
-        let _ = timeout(at_most, survey.get(start)).await;
-    }
-
-    async fn probe_all(&self) {
-        let inner = &self.inner;
-        inner.routing.begin_interval(Duration::ZERO);
-        let tasks: Vec<_> = (0..inner.endpoints.len())
-            .map(|index| tokio::spawn(self.clone().probe(index)))
-            .collect();
-        let mut probes = Vec::new();
-        for task in tasks {
-            probes.push(task.await.unwrap_or(Probe::Silent));
-        }
-
-        inner.routing.map.send_modify(|map| {
-            if map.record(probes) {
-                inner.sessions.forget_all();
-            }
-        });
-    }
-
-    /// A site returns its claim before it checks the caller, so a probe needs no login.
-    async fn probe(self, index: usize) -> Probe {
-        // A silent endpoint must leave time for the call that waits for the survey.
-        let patience = PROBE_TIMEOUT.min(self.inner.timeout / 4);
-        let endpoint = self.inner.endpoints.at(index);
-        let Ok(channel) = endpoint.channel(patience).await else {
-            return Probe::Silent;
-        };
-
-        let call = Call::new("/kvorum.v1.Site/Status", SiteStatusRequest {});
-        let mut head = Request::new(());
-        Expectation::NoSite.add_to(head.metadata_mut());
-        match timeout(patience, call.send(channel, head)).await {
-            Ok(Ok(_)) => Probe::NoClaim,
-            Ok(Err(status)) if std::error::Error::source(&status).is_none() => match SiteClaim::of(&status) {
-                Some(claim) => Probe::Site(claim),
-                None if matches!(judge(&status), Verdict::Refused | Verdict::Unimplemented) => Probe::NoClaim,
-                None => Probe::Silent,
-            },
-            Ok(Err(_)) | Err(_) => {
-                endpoint.disconnect();
-                Probe::Silent
-            }
         }
     }
 }

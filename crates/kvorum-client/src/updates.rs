@@ -1,5 +1,5 @@
 //! The state of a range and its changes as one stream: a read, then a watch from the revision after it. If the watch
-//! falls behind a compaction, both begin again.
+//! falls behind a compaction, or the cluster is replaced, both begin again.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::Pin;
@@ -76,7 +76,8 @@ struct Following {
 
 impl Client {
     /// Follows all keys that begin with `prefix`: their present state, then each change in order, none of them twice. If
-    /// changes were compacted before they could be delivered, the state comes again.
+    /// changes were compacted before they could be delivered, the state comes again. It also comes again, perhaps with a lower
+    /// revision, if the cluster was recreated or restored.
     ///
     /// The stream waits for servers without a deadline. It ends only after an error that a retry cannot repair, such as
     /// a missing permission.
@@ -149,14 +150,15 @@ impl Following {
         let Some(watcher) = &mut self.watcher else {
             let (revision, records) = self.client.read_all(&self.range).await?;
             let (key, range_end) = self.range.clone();
-            self.watcher = Some(self.client.watch(WatchOptions {
+            let options = WatchOptions {
                 key,
                 range_end,
                 start_revision: revision + 1,
                 prev_kv: false,
                 // Then a watcher of quiet keys resumes at a revision that is not compacted.
                 progress_notify: true,
-            }));
+            };
+            self.watcher = Some(self.client.watcher(options, false, revision));
             return Ok(Update::State { revision, records });
         };
         loop {

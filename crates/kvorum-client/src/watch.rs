@@ -4,12 +4,15 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use kvorum_proto::site_claim::Ancestry;
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 use tonic::metadata::AsciiMetadataValue;
 
 use crate::call::Backoff;
+use crate::continuity::{Continuity, History};
 use crate::error::{Error, Verdict, describe, judge, rejected};
 use crate::into_bytes::copied;
 use crate::proto::{EtcdError, etcd, mvcc};
@@ -19,6 +22,8 @@ use crate::{Client, MESSAGE_BYTES_MAX, prefix_range};
 
 /// Limit on the consecutive logins that do not help.
 const LOGINS_MAX: usize = 3;
+/// The error of a watcher whose cluster has another history now.
+const REPLACED: Error = Error::Compacted { compact_revision: 0 };
 
 /// What to watch.
 #[derive(Clone, Debug, Default)]
@@ -100,14 +105,17 @@ struct Watching {
     next_revision: i64,
     /// The reign of the last primary that accepted the watcher.
     reign: Option<u64>,
+    seen: History,
+    /// Whether the cluster has another history now. This never changes back, because that history will reach any revision.
+    is_replaced: bool,
     stream: Option<Stream>,
     /// Shared with the [`Watcher`]. The sender in it keeps the request side of `stream` open.
     requests: Requests,
     backoff: Backoff,
     /// The last attempt failed, so a pause comes before the next one.
     failed: bool,
-    /// Whether the current loss was reported.
-    reported: bool,
+    /// When the current loss was reported.
+    lost: Option<Instant>,
     /// Logins since a server accepted the watcher.
     logins: usize,
     /// Consecutive endpoints with which the TLS handshake failed. The watcher fails if these are all endpoints, and
@@ -122,6 +130,7 @@ struct Watching {
 struct Stream {
     answers: Streaming<etcd::WatchResponse>,
     route: Route,
+    ancestry: Option<Ancestry>,
 }
 
 impl Client {
@@ -164,16 +173,17 @@ impl Client {
     /// Creates a watcher. It connects when its first item is requested, so without a [`WatchOptions::start_revision`] it
     /// misses the changes until then. [`Client::start_watch`] does not.
     pub fn watch(&self, options: WatchOptions) -> Watcher {
-        self.watcher(options, false)
+        self.watcher(options, false, 0)
     }
 
     /// Like [`Client::watch`], but the server splits large responses. etcd sends up to 1,000 revisions at once to a watcher that is
     /// behind, which may not fit into a message. Each item still has whole revisions.
     pub fn watch_in_fragments(&self, options: WatchOptions) -> Watcher {
-        self.watcher(options, true)
+        self.watcher(options, true, 0)
     }
 
-    fn watcher(&self, options: WatchOptions, fragment: bool) -> Watcher {
+    /// `reached` is a revision that the cluster is known to have had. A start revision may lie in the future.
+    pub(crate) fn watcher(&self, options: WatchOptions, fragment: bool, reached: i64) -> Watcher {
         let requests = Requests::default();
         let watching = Watching {
             client: self.clone(),
@@ -182,11 +192,16 @@ impl Client {
             fragment,
             incomplete: Vec::new(),
             reign: None,
+            seen: History {
+                revision: reached,
+                ..History::default()
+            },
+            is_replaced: false,
             stream: None,
             requests: requests.clone(),
             backoff: Backoff::new(),
             failed: false,
-            reported: false,
+            lost: None,
             logins: 0,
             strangers: 0,
             had_server: false,
@@ -207,8 +222,9 @@ impl Watcher {
     /// there. So it can be used in a `select!` beside a timer.
     ///
     /// # Errors
-    /// [`Error::Compacted`] if the history to resume from is gone: make a new watcher. [`Error::Rejected`] if the server
-    /// refuses the watcher. After an error, the next call tries again, and waits before it does.
+    /// [`Error::Compacted`] if the history to resume from is gone, also because the cluster was recreated or restored: make a
+    /// new watcher. [`Error::Rejected`] if the server refuses the watcher.
+    /// After an error, the next call tries again, and waits before it does.
     pub async fn next(&mut self) -> Result<WatchItem, Error> {
         let item;
         (self.header, item) = self.steps.next().await;
@@ -249,53 +265,81 @@ impl Source for Watching {
 impl Watching {
     async fn item(&mut self) -> Result<WatchItem, Error> {
         loop {
-            let Some(stream) = &mut self.stream else {
-                if std::mem::take(&mut self.failed) {
-                    tokio::time::sleep(self.backoff.next()).await;
-                }
-                match self.open().await {
-                    Ok(stream) => self.stream = stream,
-                    Err(loss) => {
-                        self.failed = true;
-                        match loss {
-                            Loss::Final(error) => return Err(error),
-                            Loss::Passing(_) if self.reported => {}
-                            Loss::Passing(reason) => {
-                                self.reported = true;
-                                return Ok(WatchItem::Interrupted { reason });
-                            }
-                        }
-                    }
-                }
-                continue;
+            let loss = match self.receive().await {
+                Ok(Some(item)) => return Ok(item),
+                Ok(None) => continue,
+                Err(loss) => loss,
             };
-            let route = stream.route;
-            let received = self.client.while_routed(route, stream.answers.message()).await;
-            let loss = match received {
-                // Nothing is lost and the server works: it only requires another token.
-                Ok(Some(answer)) if self.wants_login(&answer) => {
-                    self.close();
-                    continue;
-                }
-                Ok(Some(answer)) => match self.whole_revisions(answer).map(|whole| self.take(whole)) {
-                    None => continue,
-                    Some(Ok(item)) => return Ok(item),
-                    Some(Err(loss)) => loss,
-                },
-                Ok(None) => Loss::Passing("the server ended the stream".to_owned()),
-                Err(status) => Loss::of(&status),
-            };
+            if let Some(stream) = &self.stream {
+                self.client.inner.endpoints.failed(stream.route.position);
+            }
             self.close();
             self.failed = true;
-            self.client.inner.endpoints.failed(route.position);
-            match loss {
+
+            let reason = match loss {
                 Loss::Final(error) => return Err(error),
-                Loss::Passing(reason) => {
-                    self.reported = true;
-                    return Ok(WatchItem::Interrupted { reason });
-                }
+                Loss::Passing(reason) => reason,
+            };
+            let is_new = self.lost.is_none();
+            let since = *self.lost.get_or_insert_with(Instant::now);
+            self.client.note_endless_attempt(since, Some(&reason));
+            if is_new {
+                return Ok(WatchItem::Interrupted { reason });
             }
         }
+    }
+
+    /// Opens a stream, or takes its next response. `None` if that gives no item yet.
+    async fn receive(&mut self) -> Result<Option<WatchItem>, Loss> {
+        let Some(stream) = &mut self.stream else {
+            if std::mem::take(&mut self.failed) {
+                tokio::time::sleep(self.backoff.next()).await;
+            }
+            self.stream = self.open().await?;
+            return Ok(None);
+        };
+        let received = self
+            .client
+            .while_routed(stream.route, stream.answers.message())
+            .await;
+        let answer = received.map_err(|status| Loss::of(&status))?;
+        let answer = answer.ok_or_else(|| Loss::Passing("the server ended the stream".to_owned()))?;
+
+        // Nothing is lost and the server works: it only requires another token.
+        if self.wants_login(&answer) {
+            self.close();
+            return Ok(None);
+        }
+        if answer.created && !answer.canceled {
+            self.check_history(answer.header.unwrap_or_default()).await?;
+        }
+        self.whole_revisions(answer)
+            .map(|whole| self.take(whole))
+            .transpose()
+    }
+
+    /// Fails unless the server that has just accepted the watcher continues the history that the watcher has seen.
+    async fn check_history(&mut self, header: etcd::ResponseHeader) -> Result<(), Loss> {
+        let offered = History {
+            ancestry: self.stream.as_ref().and_then(|stream| stream.ancestry.clone()),
+            cluster_id: (!self.client.inner.routing.has_sites()).then_some(header.cluster_id),
+            revision: header.revision,
+        };
+        self.is_replaced = match self.seen.compare(&offered) {
+            Continuity::Continued => false,
+            Continuity::Behind => {
+                newest_revision(&self.client, &self.options.key).await? < self.seen.revision
+            }
+            Continuity::Replaced => true,
+        };
+        if self.is_replaced {
+            return Err(Loss::Final(REPLACED));
+        }
+        self.seen = History {
+            revision: self.seen.revision,
+            ..offered
+        };
+        Ok(())
     }
 
     fn close(&mut self) {
@@ -306,6 +350,9 @@ impl Watching {
 
     /// `None` if the client has just met its first site, and must choose the endpoint again.
     async fn open(&mut self) -> Result<Option<Stream>, Loss> {
+        if self.is_replaced {
+            return Err(Loss::Final(REPLACED));
+        }
         let inner = &self.client.inner;
         let route = self
             .client
@@ -329,7 +376,7 @@ impl Watching {
             .await
             .map_err(|why| {
                 self.strangers = if why.is_final { self.strangers + 1 } else { 0 };
-                match !self.had_server && self.strangers >= inner.endpoints.len() {
+                match !self.had_server && self.strangers >= inner.endpoints.round() {
                     true => Loss::Final(why.into_error()),
                     false => failed(why.message),
                 }
@@ -365,7 +412,7 @@ impl Watching {
         let mut client =
             etcd::watch_client::WatchClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
         let answers = match tokio::time::timeout(self.client.attempt_timeout(), client.watch(request)).await {
-            Ok(Ok(answers)) => answers.into_inner(),
+            Ok(Ok(answers)) => answers,
             Ok(Err(status)) => {
                 if std::error::Error::source(&status).is_some() {
                     endpoint.disconnect();
@@ -392,7 +439,11 @@ impl Watching {
         *lock(&self.requests) = Some(requests);
         self.had_server = true;
         self.reign = route.reign().or(self.reign);
-        Ok(Some(Stream { answers, route }))
+        Ok(Some(Stream {
+            ancestry: Ancestry::of(answers.metadata()),
+            answers: answers.into_inner(),
+            route,
+        }))
     }
 
     /// Whether the watcher was refused only because it needs another login, and can be created again.
@@ -438,8 +489,12 @@ impl Watching {
                 message,
             }));
         }
+        self.seen.revision = self.seen.revision.max(revision);
+        if let Some(since) = self.lost.take() {
+            self.client.note_attempt(since, None);
+        }
         if answer.created {
-            (self.reported, self.logins) = (false, 0);
+            self.logins = 0;
             if self.next_revision == 0 {
                 self.next_revision = revision + 1;
             }
@@ -460,6 +515,19 @@ impl Watching {
         self.next_revision = self.next_revision.max(revision + 1);
         Ok(WatchItem::Progress { revision })
     }
+}
+
+/// The revision of the cluster, from a linearizable read of a key that the watcher may read.
+async fn newest_revision(client: &Client, key: &Bytes) -> Result<i64, Loss> {
+    let request = etcd::RangeRequest {
+        // A watch may begin at the empty key, but a read may not.
+        key: key.clone().max(Bytes::from_static(&[0])),
+        count_only: true,
+        ..Default::default()
+    };
+    let answer = client.with_timeout(client.attempt_timeout()).range(request).await;
+    let answer = answer.map_err(|error| Loss::Passing(error.to_string()))?;
+    Ok(answer.header.unwrap_or_default().revision)
 }
 
 /// Why a stream ended.

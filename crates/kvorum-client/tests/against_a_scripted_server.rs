@@ -434,20 +434,17 @@ async fn a_retry_that_is_refused_before_the_log_leaves_the_outcome_unknown() {
 
 #[tokio::test]
 async fn other_endpoints_take_over() {
-    let (first, a) = Server::start(Script {
-        puts: [not_applied()].into(),
-        ..Default::default()
-    })
-    .await;
-    let (second, b) = Server::start(Script {
-        sessions: 100,
-        ..Default::default()
-    })
-    .await;
+    let refusing_once = || {
+        Server::start(Script {
+            puts: [not_applied()].into(),
+            ..Default::default()
+        })
+    };
+    let (first, a) = refusing_once().await;
+    let (second, b) = refusing_once().await;
     let client = client(&["127.0.0.1:1", &a, &b], LONG);
     client.put("a", "1").await.unwrap();
-    assert_eq!(sessions(&first), ["1-1"]);
-    assert_eq!(sessions(&second), ["1-1"]);
+    assert_eq!([sessions(&first), sessions(&second)].concat(), ["1-1"; 3]);
 }
 
 #[tokio::test]
@@ -1019,5 +1016,58 @@ async fn refused_write_goes_on_to_a_primary_that_makes_no_claim() {
     let (_standby, first) = refusing(not_the_primary()).await;
     let (primary, second) = refusing(expired()).await;
     client(&[&first, &second], LONG).put("key", "1").await.unwrap();
-    assert_eq!(primary.script().sessions, 1);
+    assert_eq!(primary.script().seen.len(), 2);
+}
+
+#[tokio::test]
+async fn watch_tells_a_lagging_member_from_a_cluster_that_went_back() {
+    let created = |revision| {
+        vec![etcd::WatchResponse {
+            header: header(revision),
+            created: true,
+            ..Default::default()
+        }]
+    };
+    let (server, address) = Server::start(Script {
+        watches: [created(20), created(15), created(15), created(30)].into(),
+        ranges: [page(20, &[], false), page(19, &[], false)].into(),
+        ..Default::default()
+    })
+    .await;
+    let mut watcher = client(&[&address], LONG).watch(WatchOptions::key("a"));
+    for _ in 0..2 {
+        assert!(matches!(
+            watcher.next().await,
+            Ok(WatchItem::Created { revision: 20 })
+        ));
+        assert!(matches!(watcher.next().await, Ok(WatchItem::Interrupted { .. })));
+    }
+    // The error stays, although the new history passes revision 20.
+    for _ in 0..2 {
+        assert!(matches!(
+            watcher.next().await,
+            Err(Error::Compacted { compact_revision: 0 })
+        ));
+    }
+    assert_eq!(server.script().watch_starts, [0, 21, 21]);
+}
+
+#[tokio::test]
+async fn observer_reports_the_leader_of_a_rebuilt_cluster() {
+    let leader = |revision| {
+        vec![election::LeaderResponse {
+            header: header(revision),
+            kv: event("e/1", revision).kv,
+        }]
+    };
+    let (_server, address) = Server::start(Script {
+        leaders: [leader(80), leader(2)].into(),
+        ..Default::default()
+    })
+    .await;
+    let mut observer = client(&[&address], LONG).observe("e");
+    for revision in [80, 2] {
+        let leader = timeout(6 * LONG, observer.next()).await.unwrap().unwrap();
+        assert_eq!(leader.kv.unwrap().mod_revision, revision);
+    }
 }

@@ -62,6 +62,7 @@ impl Global {
         let client = self.access.client(&self.endpoints)?;
         check_before_data(&client).await?;
         client.log_in().await.map_err(Failed::connection)?;
+        self.access.report_outages(&client);
         Ok(client)
     }
 
@@ -130,7 +131,14 @@ impl Access {
     pub async fn connect(&self, endpoints: &[String]) -> Result<Client, Failed> {
         let client = self.client(endpoints)?;
         client.log_in().await.map_err(Failed::connection)?;
+        self.report_outages(&client);
         Ok(client)
+    }
+
+    /// A call that times out reports that itself, as in etcdctl. Watches and locks retry for longer, and get a notice.
+    fn report_outages(&self, client: &Client) {
+        let delay = self.timeout.saturating_add(Duration::from_secs(1));
+        tokio::spawn(kvorum_cli::outage::report(client.clone(), delay));
     }
 
     /// A client for one of several endpoints. A refused login ends the command. If the endpoint does not answer, the

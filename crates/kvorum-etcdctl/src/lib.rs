@@ -104,7 +104,9 @@ impl From<Error> for Failed {
             Error::Unavailable { message } | Error::Unknown { message } => {
                 format!("context deadline exceeded ({message})")
             }
-            Error::Compacted { .. } => "etcdserver: mvcc: required revision has been compacted".to_owned(),
+            Error::Compacted {
+                compact_revision: 1..,
+            } => "etcdserver: mvcc: required revision has been compacted".to_owned(),
             other => other.to_string(),
         })
     }

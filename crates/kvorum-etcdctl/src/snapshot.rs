@@ -44,7 +44,12 @@ pub fn file<'a>(what: &str, matches: &'a ArgMatches) -> Result<&'a Path, Failed>
 async fn save(client: &Client, path: &Path) -> Result<String, Failed> {
     let mut file = NewFile::at(path)?;
     let version = client.etcd_status().await?.storage_version;
-    client.default_snapshot(&mut file).await?;
+    let saved = client
+        .save_snapshot(kvorum_client::SnapshotFormat::Default, &mut file)
+        .await?;
+    if let Some(warning) = saved.warning() {
+        eprintln!("warning: {warning}");
+    }
     file.commit()?;
     Ok(version)
 }

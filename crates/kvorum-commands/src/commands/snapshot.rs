@@ -225,10 +225,15 @@ async fn write(args: &SaveArgs, mut out: &mut dyn Write) -> Result<u64, Failure>
         let client = args.client.client(LONG_TIMEOUT)?;
         // No other login is possible at a member that has lost its files.
         client.accept_status_login();
-        return Ok(match args.format {
-            FileFormat::Kvorum => client.snapshot(&mut out).await?,
-            FileFormat::Etcd => client.etcd_snapshot(&mut out).await?,
-        });
+        let format = match args.format {
+            FileFormat::Kvorum => kvorum_client::SnapshotFormat::Kvorum,
+            FileFormat::Etcd => kvorum_client::SnapshotFormat::Etcd,
+        };
+        let saved = client.save_snapshot(format, &mut out).await?;
+        if let Some(warning) = saved.warning() {
+            eprintln!("warning: {warning}");
+        }
+        return Ok(saved.bytes);
     };
     let format = args.format.into();
     let scratch = scratch_for(&args.file)?;

@@ -4,7 +4,6 @@ use std::ffi::OsString;
 use std::io::Write;
 
 use clap::Args;
-use kvorum_cli::advice;
 use kvorum_cli::escape::KeySyntax;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
@@ -104,29 +103,18 @@ pub(crate) async fn execute(args: WatchArgs) -> Result<(), Failure> {
     });
     let mut out = Output::start();
     let mut left = args.count.unwrap_or(u64::MAX);
-    let mut interrupted = false;
     loop {
-        match watcher.next().await? {
-            WatchItem::Created { revision } if interrupted => {
-                eprintln!("reconnected, continuing after revision {revision}");
-                interrupted = false;
-            }
-            WatchItem::Created { .. } | WatchItem::Progress { .. } => {}
-            WatchItem::Interrupted { reason } => {
-                eprintln!("connection lost, retrying: {}", advice::text(&reason));
-                interrupted = true;
-            }
-            WatchItem::Events(events) => {
-                for event in &events {
-                    print(&mut out, event, args.client.json())?;
-                    left -= 1;
-                    if left == 0 {
-                        return out.end();
-                    }
-                }
-                out.flush()?;
+        let WatchItem::Events(events) = watcher.next().await? else {
+            continue;
+        };
+        for event in &events {
+            print(&mut out, event, args.client.json())?;
+            left -= 1;
+            if left == 0 {
+                return out.end();
             }
         }
+        out.flush()?;
     }
 }
 

@@ -33,7 +33,7 @@ async fn succeeds(member: &Member, words: &str) {
     .await;
 }
 
-async fn primary_and_standby(dir: &Path) -> (Member, Member) {
+pub async fn primary_and_standby(dir: &Path) -> (Member, Member) {
     let mut primary = Member::new("a", dir, &[]);
     primary.start();
     succeeds(&primary, "put key 1").await;

@@ -80,7 +80,7 @@ fn on_small_disk(dir: &Path, mebibytes: u32, program: &std::process::Command) ->
 }
 
 /// Runs the program after `mount ARGUMENTS DIR`, in a mount namespace of its own. `$0` stands for the directory.
-fn with_mount(arguments: &str, dir: &Path, program: &std::process::Command) -> Command {
+pub fn with_mount(arguments: &str, dir: &Path, program: &std::process::Command) -> Command {
     let mount = format!("mount {arguments} \"$0\" && exec \"$@\"");
     let mut command = Command::new("unshare");
     command.args(["--mount", "--propagation", "private"]);
@@ -94,7 +94,7 @@ fn with_mount(arguments: &str, dir: &Path, program: &std::process::Command) -> C
 }
 
 /// Makes the directory, and says whether this machine lets us mount there.
-async fn can_mount(dir: &Path) -> bool {
+pub async fn can_mount(dir: &Path) -> bool {
     fs::create_dir_all(dir).unwrap();
     let probe = on_small_disk(dir, 1, &std::process::Command::new("true"))
         .output()

@@ -2,6 +2,7 @@
 
 mod checks;
 mod examples;
+mod outages;
 
 use kvorum_client::{Client, Condition, ErrorKind, Op, Txn};
 use rustix::process::Signal;

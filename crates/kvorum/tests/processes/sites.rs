@@ -432,6 +432,11 @@ async fn standby_keeps_the_writes_that_its_source_has_lost_and_compacted() {
     copy.start();
     until(&copy, "the standby stops", |site| site.is_stopped).await;
     assert_eq!(done(&copy, "get lost --serializable").await.stdout, "1\n");
+    let item = copy.client().watch(WatchOptions::key("lost")).next().await;
+    assert!(
+        matches!(&item, Ok(WatchItem::Interrupted { reason }) if reason.contains("stopped copying")),
+        "{item:?}"
+    );
     let (_, health) = crate::http::request("GET", &copy.client, "/health", b"")
         .await
         .unwrap();

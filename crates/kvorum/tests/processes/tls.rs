@@ -376,3 +376,22 @@ async fn certificates_are_replaced_under_load() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn client_reconnects_with_a_renewed_certificate_key_and_ca() {
+    let _turn = turn().await;
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let mut secured = Secured::start(dir.path(), &["--client-cert-auth"]).await;
+    let kept = secured.client("root");
+    kept.put("key", "1").await.unwrap();
+
+    secured.member.kill().await;
+    fs::remove_dir_all(&secured.certificates).unwrap();
+    certify(&secured.certificates, &["member", "n1"]).await;
+    secured.certify("root").await;
+    secured.member.start();
+    eventually("the client reads again", PATIENCE, async || {
+        kept.get("key").await.ok()?
+    })
+    .await;
+}
