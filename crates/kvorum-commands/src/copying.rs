@@ -16,7 +16,7 @@ use serde_json::json;
 
 use crate::one_transaction::{self, RAISE_LIMITS};
 use crate::range::{folder_hint, pages};
-use crate::{ClientArgs, Output, TIMEOUT, key};
+use crate::{ClientArgs, Output, TIMEOUT, key, neighbours};
 
 pub(crate) const HELP: &str = "\
 Nothing is written if a key has a lease, the prefixes overlap, or another client changes the keys meanwhile. With the \
@@ -72,6 +72,10 @@ pub(crate) async fn execute(args: CopyingArgs, mode: Mode) -> Result<(), Failure
 
     let client = args.client.client(TIMEOUT)?;
     let sources = read_sources(&client, &renaming).await?;
+    neighbours::warn(
+        &renaming.source,
+        sources.records.iter().map(|record| &record.key[..]),
+    );
     let targets = read_targets(&client, &renaming, &sources).await?;
     if let Some(leased) = sources
         .records

@@ -17,6 +17,7 @@ mod copying;
 mod diagnosis;
 pub mod inspect;
 mod member_text;
+mod neighbours;
 mod one_transaction;
 mod patience;
 mod range;
