@@ -24,6 +24,7 @@ pub mod permitted;
 pub mod print;
 pub mod progress;
 mod released;
+pub mod scratch;
 pub mod stdin;
 pub mod text;
 pub mod txn;

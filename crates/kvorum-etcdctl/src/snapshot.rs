@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use clap::ArgMatches;
-use kvorum_cli::new_file::NewFile;
+use kvorum_cli::new_file::{NewFile, is_standard_output};
 use kvorum_cli::progress;
 use kvorum_client::Client;
 use kvorum_runtime::restore::{Error, RestoreOptions, Source, inspect, restore_from};
@@ -23,6 +23,9 @@ pub async fn run(global: &Global, what: &str, matches: &ArgMatches) -> Result<()
     let client = global.access.client(&global.endpoints)?;
     let version = save(&client, path).await;
     let version = version.map_err(|failed| Failed::interrupted(failed.message))?;
+    if is_standard_output(path) {
+        return Ok(());
+    }
     print::lines(&format!("Snapshot saved at {}", path.display()))?;
     match version.as_str() {
         "" => Ok(()),

@@ -8,6 +8,7 @@ use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
 use kvorum_cli::moment::{self, Moment};
 use kvorum_cli::progress;
+use kvorum_cli::scratch::Scratch;
 use kvorum_cli::text::counted;
 use kvorum_etcdctl::restoring::print_in_doubt;
 use kvorum_options::MemberOptions;
@@ -17,7 +18,7 @@ use kvorum_runtime::restore::{
 
 use crate::commands::backup::{self, KeyArgs, TakeoverArgs, point_json, point_text};
 use crate::commands::restore::{self, SkipArgs};
-use crate::new_file::NewFile;
+use crate::new_file::{self, NewFile};
 use crate::{ClientArgs, LONG_TIMEOUT, Output, is_dash, run_client};
 
 /// Save one state of the store to a file, or check such a file
@@ -145,7 +146,7 @@ async fn save(args: SaveArgs) -> Result<(), Failure> {
             args.client.json(),
         );
     }
-    if is_dash(path.as_os_str()) {
+    if is_standard_output(path) {
         let mut out = standard_output()?;
         let bytes = write(&args, &mut out).await?;
         out.end()?;
@@ -162,6 +163,10 @@ async fn save(args: SaveArgs) -> Result<(), Failure> {
     Ok(())
 }
 
+fn is_standard_output(path: &Path) -> bool {
+    is_dash(path.as_os_str()) || new_file::is_standard_output(path)
+}
+
 fn standard_output() -> Result<Output, Failure> {
     match std::io::stdout().is_terminal() {
         true => Err(Failure::usage(
@@ -172,11 +177,9 @@ fn standard_output() -> Result<Output, Failure> {
 }
 
 /// The directory for a copy of the store. That is about as large as the file, so it goes to the same disk.
-fn scratch_for(file: &Path) -> Result<PathBuf, Failure> {
-    Ok(match is_dash(file.as_os_str()) {
-        true => std::env::temp_dir(),
-        false => std::path::absolute(file)?.with_file_name(""),
-    })
+fn scratch_for(file: &Path) -> Result<Scratch, Failure> {
+    let beside_file = new_file::target_directory(file).filter(|_| !is_standard_output(file));
+    Scratch::within(&beside_file.unwrap_or_else(std::env::temp_dir))
 }
 
 /// Saves a moment of a backup.
@@ -189,12 +192,12 @@ pub(crate) fn of_backup(
 ) -> Result<(), Failure> {
     let scratch = scratch_for(path)?;
     let write = |out: &mut dyn Write| {
-        progress::shown(|progress| source.save(options, &scratch, (format.into(), out), progress))
+        progress::shown(|progress| source.save(options, scratch.path(), (format.into(), out), progress))
             .inspect(|reached| backup::print_warnings(reached.warning.as_slice()))
             .map(|reached| reached.point)
             .map_err(backup::failure)
     };
-    let moment = if is_dash(path.as_os_str()) {
+    let moment = if is_standard_output(path) {
         let mut out = standard_output()?;
         let moment = write(&mut out)?;
         out.end().map(|()| moment)?
@@ -242,7 +245,7 @@ async fn write(args: &SaveArgs, mut out: &mut dyn Write) -> Result<u64, Failure>
     } else {
         save_directory
     };
-    let saved = progress::shown(|progress| save(dir, &scratch, format, out, progress));
+    let saved = progress::shown(|progress| save(dir, scratch.path(), format, out, progress));
     let saved = saved.map_err(|error| Failure::error(error.to_string()))?;
     print_in_doubt(saved.in_doubt);
     if args.store_only {

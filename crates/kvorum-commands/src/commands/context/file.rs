@@ -79,7 +79,7 @@ impl Contexts {
             return Err(cannot("it would be larger than 1MiB; remove contexts".to_owned()));
         }
         // A symbolic link, as managers of dotfiles make them, stays one. A new file has the mode 0600.
-        let mut file = NewFile::at(&path.canonicalize().unwrap_or(path.clone()))?;
+        let mut file = NewFile::at(&path)?;
         file.write_all(text.as_bytes())
             .map_err(|error| cannot(failure::os(&error)))?;
         file.commit()?;

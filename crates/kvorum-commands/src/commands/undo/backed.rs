@@ -11,6 +11,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use kvorum_api::versions::with_author;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::progress;
+use kvorum_cli::scratch::Scratch;
 use kvorum_client::proto::current::undo_step::Verdict;
 use kvorum_client::proto::current::{Difference, UndoResponse, UndoStep, Version};
 use kvorum_client::proto::etcd::compare::{CompareTarget, TargetUnion};
@@ -44,6 +45,8 @@ pub(super) struct Backed {
     is_restricted: bool,
     include_leased: bool,
     pub(super) past: Past,
+    /// Holds the files of `past`.
+    _scratch: Scratch,
     /// The cluster's revision that the plan compares with.
     pub(super) revision: i64,
     is_compacted: bool,
@@ -115,9 +118,9 @@ impl Backed {
             .map(|until| backup::find(&archive, Some(until)))
             .transpose();
         let until = until.map_err(|failure| failure.context("--until"))?;
-        let scratch = std::env::temp_dir();
+        let scratch = Scratch::within(&std::env::temp_dir())?;
         let past =
-            progress::shown(|progress| to.past(&range, (until.as_ref(), revision), &scratch, progress));
+            progress::shown(|progress| to.past(&range, (until.as_ref(), revision), scratch.path(), progress));
         let past = past.map_err(failure)?;
         backup::print_warnings(&past.warnings);
         if revision < past.moment.revision
@@ -142,6 +145,7 @@ impl Backed {
             },
             include_leased: args.include_leased,
             past,
+            _scratch: scratch,
             revision,
             is_compacted: false,
             is_resumed: args.plan_rev.is_some(),
