@@ -1,16 +1,19 @@
 //! A prefix as a folder: the key is the prefix and the path of a file, and the value is the file's content.
 //!
-//! `export` writes only paths that `apply` reads back as the same keys. Paths within a folder are bytes, separated by `/`.
+//! `export` writes only paths that `apply` reads back as the same keys, or warns. Paths within a folder are bytes, separated by `/`.
 
+mod git;
 mod ignored;
 mod listing;
 mod new_folder;
 mod plan;
+mod repositories;
+mod volume;
 
 use std::ffi::OsStr;
-use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
+use std::{fs, io};
 
 use kvorum_cli::escape;
 use kvorum_cli::failure::{self, Failure};
@@ -43,6 +46,15 @@ fn is_reserved(name: &[u8]) -> bool {
             .any(|git| name.eq_ignore_ascii_case(git.as_bytes()))
 }
 
+/// Whether the path is that of a backup, swap or lock file of Vim, Emacs, nano, Kate or a JetBrains editor.
+fn is_editor_leftover(path: &[u8]) -> bool {
+    const ENDINGS: [&str; 4] = ["~", ".kate-swp", "___jb_old___", "___jb_tmp___"];
+    match names(path).last().unwrap_or_default() {
+        [b'#', _, .., b'#'] | [b'.', b'#', _, ..] | [b'.', .., b'.', b's', b'w', b'a'..=b'p'] => true,
+        name => ENDINGS.iter().any(|ending| name.ends_with(ending.as_bytes())),
+    }
+}
+
 fn names(path: &[u8]) -> impl Iterator<Item = &[u8]> {
     path.split(|byte| *byte == b'/')
 }
@@ -58,9 +70,8 @@ fn as_path(path: &[u8]) -> &Path {
     Path::new(OsStr::from_bytes(path))
 }
 
-/// The rest of `path`, if it is in `folder`.
-fn relative<'a>(path: &'a Path, folder: &Path) -> Option<&'a [u8]> {
-    Some(path.strip_prefix(folder).ok()?.as_os_str().as_bytes())
+fn entries(folder: &Path) -> io::Result<Vec<fs::DirEntry>> {
+    fs::read_dir(folder)?.collect()
 }
 
 fn cannot_read(path: &Path, error: &io::Error) -> Failure {

@@ -23,8 +23,9 @@ use crate::{ClientArgs, LONG_TIMEOUT, bytes, run_client};
 
 const AFTER_HELP: &str = "\
 Each file becomes one key, byte for byte. Lines begin with + (added), - (deleted) or ~ (changed). The change is one \
-transaction, which fails if another client changes one of its keys first. Git's own files, ignored files and links out of \
-the folder are skipped. Their keys stay as they are, and so do keys with a lease.";
+transaction, which fails if another client changes one of its keys first. Git's own files, files that git ignores or has not \
+checked out, editors' backup files and links out of the folder are skipped. Their keys stay as they are, and so do keys \
+with a lease.";
 
 /// Store the files of a folder as the keys of a prefix
 #[derive(Args)]
@@ -42,10 +43,10 @@ pub struct ApplyArgs {
     /// Delete the keys of the prefix that have no file
     #[arg(long)]
     prune: bool,
-    /// Show the differences, and write nothing
+    /// Show the differences, and write nothing. Fails if the cluster would refuse the change
     #[arg(long)]
     dry_run: bool,
-    /// Like --dry-run, but exit with 1 if there are differences
+    /// Show the differences, and exit with 1 if there are any. Only reads
     #[arg(long)]
     check: bool,
     /// Use several transactions if the change does not fit into one. Readers can then see a part of it
@@ -68,7 +69,7 @@ async fn execute(args: ApplyArgs) -> Result<(), Failure> {
     let plan = Plan::make(client.clone(), listing, prefix.clone(), args.prune).await?;
     let report = Report::begin(&plan, args.client.json())?;
 
-    let mut writer = PlanWriter::new(client);
+    let mut writer = PlanWriter::new(client, args.dry_run);
     let outcome = if plan.changes.is_empty() {
         Ok(())
     } else if args.check {
@@ -77,7 +78,8 @@ async fn execute(args: ApplyArgs) -> Result<(), Failure> {
         Err(Failure::error(message).advise("apply the folder without --check, or update its files"))
     } else if args.dry_run {
         eprintln!("dry run: nothing was written");
-        Ok(())
+        let outcome = writer.write(&plan.changes, args.in_batches).await;
+        outcome.map_err(|failure| failure.context("the real run would fail"))
     } else {
         write(&mut writer, &plan, args.in_batches).await
     };

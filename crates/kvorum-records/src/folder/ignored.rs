@@ -1,4 +1,4 @@
-//! The ignore rules of git for the paths of a folder.
+//! The ignore rules of git for the paths of a folder, where git itself does not apply them.
 //!
 //! The rules also answer for paths that do not exist. A fresh checkout lacks the ignored files, and must not prune their keys.
 
@@ -13,6 +13,14 @@ use kvorum_cli::text;
 
 use super::{as_path, cannot_read, parents};
 
+/// Which files of rules kvorum reads.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum RuleFiles {
+    All,
+    /// git finds no rules in a file that was saved as UTF-16 or with CR line ends, but they may protect a secret.
+    MisreadByGit,
+}
+
 #[derive(Default)]
 pub struct IgnoreRules {
     /// The rules of subfolders, by the subfolder's path.
@@ -23,7 +31,7 @@ pub struct IgnoreRules {
 
 impl IgnoreRules {
     /// Reads the rules of the canonical path `root`, and those of the repository around it.
-    pub fn of_folder(root: &Path) -> Result<Self, Failure> {
+    pub fn of_folder(root: &Path, which: RuleFiles) -> Result<Self, Failure> {
         let repository = root.ancestors().find(|folder| folder.join(".git").exists());
         let top = repository.unwrap_or(root);
         let mut sources: Vec<(&Path, PathBuf)> = root
@@ -41,23 +49,28 @@ impl IgnoreRules {
             let way = root.strip_prefix(base).expect("the base is an ancestor");
             rules
                 .outer
-                .extend(read(&file)?.map(|found| (way.to_owned(), found)));
+                .extend(read(&file, which)?.map(|found| (way.to_owned(), found)));
         }
         Ok(rules)
     }
 
     /// Adds the rules of the subfolder `path`, which is at `location`.
-    pub fn enter(&mut self, path: &[u8], location: &Path) -> Result<(), Failure> {
+    pub fn enter(&mut self, path: &[u8], location: &Path, which: RuleFiles) -> Result<(), Failure> {
         if let Some(file) = gitignore_in(location)
-            && let Some(rules) = read(&file)?
+            && let Some(rules) = read(&file, which)?
         {
             self.inner.insert(path.to_vec(), rules);
         }
         Ok(())
     }
 
-    /// Whether the nearest rule that matches this path ignores it. The caller checks the path's parents.
+    /// Whether the path or one of its parents is ignored.
     pub fn ignores(&self, path: &[u8], is_folder: bool) -> bool {
+        self.nearest_rule_ignores(path, is_folder)
+            || parents(path).any(|parent| self.nearest_rule_ignores(parent, true))
+    }
+
+    fn nearest_rule_ignores(&self, path: &[u8], is_folder: bool) -> bool {
         let inner = parents(path).rev().filter_map(|parent| {
             let rest = as_path(&path[parent.len() + 1..]);
             Some(self.inner.get(parent)?.matched(rest, is_folder))
@@ -80,20 +93,44 @@ fn gitignore_in(folder: &Path) -> Option<PathBuf> {
 }
 
 /// Reads a file of rules, if it exists. An unreadable rule is an error, because it may be the one that protects a secret.
-fn read(file: &Path) -> Result<Option<Gitignore>, Failure> {
+fn read(file: &Path, which: RuleFiles) -> Result<Option<Gitignore>, Failure> {
     let bytes = match fs::read(file) {
         Ok(bytes) => bytes,
-        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
+        Err(error)
+            if matches!(
+                error.kind(),
+                ErrorKind::NotFound | ErrorKind::NotADirectory | ErrorKind::IsADirectory
+            ) =>
+        {
             return Ok(None);
         }
         Err(error) => return Err(cannot_read(file, &error)),
     };
+    let is_utf16 = bytes.starts_with(b"\xff\xfe") || bytes.starts_with(b"\xfe\xff");
+    let has_cr_line_ends = bytes.contains(&b'\r') && !bytes.contains(&b'\n');
+    if which == RuleFiles::MisreadByGit {
+        let cause = match (is_utf16, has_cr_line_ends) {
+            (true, _) => "is UTF-16",
+            (_, true) => "has CR line ends",
+            _ => return Ok(None),
+        };
+        eprintln!(
+            "warning: {} {cause}, so kvorum follows its rules but git does not; save it as UTF-8 with LF line ends",
+            file.display()
+        );
+    }
+
     let invalid = |why: String| Failure::usage(format!("cannot read {}: {why}", file.display()));
+    let mut text = text::decode(bytes).map_err(invalid)?;
+    if has_cr_line_ends {
+        text = text.replace('\r', "\n");
+    }
 
     let mut builder = GitignoreBuilder::new(".");
-    for (index, line) in text::decode(bytes).map_err(invalid)?.lines().enumerate() {
+    for (index, line) in text.lines().enumerate() {
+        let Some(rule) = for_library(line) else { continue };
         builder
-            .add_line(None, &escape_braces(line))
+            .add_line(None, &rule)
             .map_err(|error| invalid(format!("line {}: {error}", index + 1)))?;
     }
     builder
@@ -102,8 +139,9 @@ fn read(file: &Path) -> Result<Option<Gitignore>, Failure> {
         .map_err(|error| invalid(error.to_string()))
 }
 
-/// Braces are ordinary characters for git, but the library reads `{a,b}` as a choice.
-fn escape_braces(rule: &str) -> String {
+/// Braces are ordinary characters for git, but the library reads `{a,b}` as a choice. It also refuses a rule that ends
+/// with a lone backslash, which matches nothing for git.
+fn for_library(rule: &str) -> Option<String> {
     let mut escaped = String::new();
     let mut follows_backslash = false;
     for character in rule.chars() {
@@ -113,7 +151,7 @@ fn escape_braces(rule: &str) -> String {
         escaped.push(character);
         follows_backslash = character == '\\' && !follows_backslash;
     }
-    escaped
+    (!follows_backslash).then_some(escaped)
 }
 
 #[cfg(test)]
@@ -124,7 +162,7 @@ mod tests {
     fn braces_match_only_themselves() {
         let folder = tempfile::tempdir().unwrap();
         fs::write(folder.path().join(".gitignore"), "*.{a,b}\n{{name}}\n\\{open\n").unwrap();
-        let rules = IgnoreRules::of_folder(folder.path()).unwrap();
+        let rules = IgnoreRules::of_folder(folder.path(), RuleFiles::All).unwrap();
         for (path, is_ignored) in [
             ("x.a", false),
             ("x.{a,b}", true),

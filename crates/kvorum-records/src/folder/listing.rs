@@ -2,19 +2,22 @@
 //!
 //! A listing is complete or fails: a subfolder that cannot be read must not look like one whose keys are to be pruned.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::{fmt, fs};
 
 use kvorum_cli::failure::Failure;
-use walkdir::WalkDir;
 
-use super::ignored::IgnoreRules;
-use super::{as_path, cannot_read, is_reserved, names, parents, relative};
+use super::repositories::Repositories;
+use super::volume::Volume;
+use super::{cannot_read, entries, is_editor_leftover, is_reserved, names, parents};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SkipReason {
     Ignored,
+    NotCheckedOut,
+    MissingSubmodule,
+    EditorLeftover,
     Link,
     Special,
 }
@@ -23,6 +26,13 @@ impl fmt::Display for SkipReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             SkipReason::Ignored => "it matches an ignore rule of git",
+            SkipReason::NotCheckedOut => {
+                "git tracks it, but it is not checked out (`git rm` removes it for good)"
+            }
+            SkipReason::MissingSubmodule => {
+                "the submodule is not checked out (`git submodule update --init` does that)"
+            }
+            SkipReason::EditorLeftover => "it is an editor's backup or swap file",
             SkipReason::Link => "it is a link, and its target is not one of the applied files",
             SkipReason::Special => "it is not a regular file",
         })
@@ -34,7 +44,13 @@ pub struct Listing {
     pub(super) files: BTreeMap<Vec<u8>, PathBuf>,
     /// The skipped paths, without git's own files and without the contents of skipped folders.
     pub skipped: BTreeMap<Vec<u8>, SkipReason>,
-    rules: IgnoreRules,
+    pub(super) repositories: Repositories,
+}
+
+/// A link or a folder that the walk has yet to follow.
+struct Pending {
+    path: Vec<u8>,
+    location: PathBuf,
 }
 
 impl Listing {
@@ -49,72 +65,119 @@ impl Listing {
         let mut listing = Listing {
             files: BTreeMap::new(),
             skipped: BTreeMap::new(),
-            rules: IgnoreRules::of_folder(&root)?,
+            repositories: Repositories::around(&root)?,
         };
+        let links = listing.walk(root)?;
+        listing.add_links(links);
 
-        // A link counts only if the walk has accepted its target. So it leads neither out of the folder nor to an ignored file.
-        for link in listing.walk(&root)? {
-            let target = fs::canonicalize(root.join(as_path(&link))).ok();
-            let is_listed = |target: &PathBuf| {
-                relative(target, &root).is_some_and(|path| listing.files.contains_key(path))
-            };
-            if let Some(target) = target.filter(is_listed) {
-                listing.files.insert(link, target);
-            } else {
-                listing.skipped.insert(link, SkipReason::Link);
-            }
+        let is_found = |path: &[u8]| listing.files.contains_key(path) || listing.has_skipped(path);
+        for path in listing.repositories.missing(is_found) {
+            listing.skipped.insert(path, SkipReason::NotCheckedOut);
         }
         Ok(listing)
     }
 
-    /// Records everything but the links, whose paths it returns.
-    fn walk(&mut self, root: &Path) -> Result<Vec<Vec<u8>>, Failure> {
+    /// Records everything but the links, which it returns.
+    fn walk(&mut self, root: PathBuf) -> Result<Vec<Pending>, Failure> {
         let mut links = Vec::new();
-        let mut entries = WalkDir::new(root)
-            .min_depth(1)
-            .into_iter()
-            .filter_entry(|entry| !is_reserved(entry.file_name().as_encoded_bytes()));
-        while let Some(entry) = entries.next() {
-            let entry = entry.map_err(|error| {
-                let cause = error
-                    .io_error()
-                    .expect("only a walk that follows links finds loops");
-                cannot_read(error.path().unwrap_or(root), cause)
-            })?;
-            let path = relative(entry.path(), root)
-                .expect("the walk stays in the folder")
-                .to_vec();
-            let kind = entry.file_type();
+        let mut volumes = Vec::new();
+        let mut folders = vec![Pending {
+            path: Vec::new(),
+            location: root,
+        }];
+        while let Some(folder) = folders.pop() {
+            let read = |location: &Path| entries(location).map_err(|error| cannot_read(location, &error));
+            let mut found = read(&folder.location)?;
+            if let Some(volume) = Volume::at(&folder.location) {
+                found.retain(|entry| !Volume::is_of_kubelet(entry));
+                found.extend(read(&volume.version)?);
+                volumes.push(volume);
+            }
 
-            if self.rules.ignores(&path, kind.is_dir()) {
-                self.skipped.insert(path, SkipReason::Ignored);
-                if kind.is_dir() {
-                    entries.skip_current_dir();
+            for entry in found {
+                let name = entry.file_name().into_encoded_bytes();
+                if is_reserved(&name) {
+                    continue;
                 }
-            } else if kind.is_dir() {
-                self.rules.enter(&path, entry.path())?;
-            } else if kind.is_file() {
-                self.files.insert(path, entry.into_path());
-            } else if kind.is_symlink() {
-                links.push(path);
-            } else {
-                self.skipped.insert(path, SkipReason::Special);
+                let path = if folder.path.is_empty() {
+                    name
+                } else {
+                    [&folder.path[..], &name[..]].join(&b'/')
+                };
+                let location = entry.path();
+                let kind = entry
+                    .file_type()
+                    .map_err(|error| cannot_read(&location, &error))?;
+
+                if let Some(reason) = self.reason_to_skip(&path, &location, kind)? {
+                    self.skipped.insert(path, reason);
+                } else if kind.is_dir() {
+                    self.repositories.enter(&path, &location)?;
+                    folders.push(Pending { path, location });
+                } else if kind.is_symlink() {
+                    links.push(Pending { path, location });
+                } else {
+                    self.files.insert(path, location);
+                }
             }
         }
+        volumes.iter().try_for_each(Volume::check_unchanged)?;
         Ok(links)
+    }
+
+    fn reason_to_skip(
+        &mut self,
+        path: &[u8],
+        location: &Path,
+        kind: fs::FileType,
+    ) -> Result<Option<SkipReason>, Failure> {
+        Ok(if self.repositories.ignores(path, kind.is_dir())? {
+            Some(SkipReason::Ignored)
+        } else if kind.is_dir() {
+            let is_missing = self.repositories.is_missing_submodule(path, location);
+            is_missing.then_some(SkipReason::MissingSubmodule)
+        } else if is_editor_leftover(path) && !self.repositories.tracks(path) {
+            Some(SkipReason::EditorLeftover)
+        } else if !kind.is_file() && !kind.is_symlink() {
+            Some(SkipReason::Special)
+        } else {
+            None
+        })
+    }
+
+    /// A link counts only if the walk has accepted its target. So it leads neither out of the folder nor to an ignored file.
+    fn add_links(&mut self, links: Vec<Pending>) {
+        if links.is_empty() {
+            return;
+        }
+        let accepted: BTreeSet<PathBuf> = self.files.values().cloned().collect();
+        for link in links {
+            if let Ok(target) = fs::canonicalize(&link.location)
+                && accepted.contains(&target)
+            {
+                self.files.insert(link.path, target);
+            } else {
+                self.skipped.insert(link.path, SkipReason::Link);
+            }
+        }
     }
 
     pub fn is_empty(&self) -> bool {
         self.files.is_empty()
     }
 
-    /// Whether a file at this path was skipped, or would be if it existed.
-    pub(super) fn skips(&self, path: &[u8]) -> bool {
-        let is_skipped =
-            |path: &[u8], is_folder| self.skipped.contains_key(path) || self.rules.ignores(path, is_folder);
+    /// Whether a file at this path was skipped, or would be ignored if it existed.
+    pub(super) fn skips(&mut self, path: &[u8]) -> Result<bool, Failure> {
+        Ok(self.has_skipped(path)
+            || self.repositories.tracks(path)
+            || self.repositories.ignores(path, false)?)
+    }
+
+    fn has_skipped(&self, path: &[u8]) -> bool {
         names(path).any(is_reserved)
-            || is_skipped(path, false)
-            || parents(path).any(|parent| is_skipped(parent, true))
+            || parents(path)
+                .chain([path])
+                .any(|path| self.skipped.contains_key(path))
     }
 }
 
@@ -158,14 +221,14 @@ mod tests {
             ("app/tls/private.key", ""),
             ("app/tls/public.key", ""),
         ]);
-        let listing = Listing::of(&repository.path().join("app")).unwrap();
+        let mut listing = Listing::of(&repository.path().join("app")).unwrap();
 
         assert_eq!(paths(&listing), [".hidden", "port", "tls/public.key"]);
         for path in ["absent/a.key", "local/absent", "tls/.git/HEAD", ".gitignore"] {
-            assert!(listing.skips(path.as_bytes()), "{path}");
+            assert!(listing.skips(path.as_bytes()).unwrap(), "{path}");
         }
         for path in ["absent", "localhost", "", "/", "tls//a"] {
-            assert!(!listing.skips(path.as_bytes()), "{path}");
+            assert!(!listing.skips(path.as_bytes()).unwrap(), "{path}");
         }
     }
 
@@ -177,6 +240,50 @@ mod tests {
             let folder = folder_with(&[("secret", "")]);
             fs::write(folder.path().join(".gitignore"), rules).unwrap();
             assert!(Listing::of(folder.path()).unwrap().is_empty());
+        }
+    }
+
+    #[test]
+    fn leftovers_of_editors_are_skipped() {
+        let leftovers = ["#port#", ".#port", ".port.swp", "db/.host.swo", "port~"];
+        let others = ["#channel", "a~/b", "movie.swf", "port"];
+        let files: Vec<_> = leftovers.iter().chain(&others).map(|path| (*path, "")).collect();
+        let folder = folder_with(&files);
+        let mut listing = Listing::of(folder.path()).unwrap();
+
+        assert_eq!(paths(&listing), others);
+        for path in leftovers {
+            assert!(listing.skips(path.as_bytes()).unwrap(), "{path}");
+        }
+    }
+
+    #[test]
+    fn volume_reads_as_the_folder_that_it_shows() {
+        let outer = folder_with(&[
+            ("app/..1/old", ""),
+            ("app/..2/db/host", ""),
+            ("app/..2/port", ""),
+            ("app/mounted", ""),
+        ]);
+        let folder = outer.path().join("app");
+        for (link, target) in [("..data", "..2"), ("db", "..data/db"), ("port", "..data/port")] {
+            symlink(target, folder.join(link)).unwrap();
+        }
+        assert_eq!(
+            paths(&Listing::of(&folder).unwrap()),
+            ["db/host", "mounted", "port"]
+        );
+        assert_eq!(
+            paths(&Listing::of(outer.path()).unwrap()),
+            ["app/db/host", "app/mounted", "app/port"]
+        );
+
+        let volume = Volume::at(&folder).unwrap();
+        for (target, is_volume) in [("..1", true), ("..", false), ("../..1", false)] {
+            fs::remove_file(folder.join("..data")).unwrap();
+            symlink(target, folder.join("..data")).unwrap();
+            assert!(volume.check_unchanged().is_err());
+            assert_eq!(Volume::at(&folder).is_some(), is_volume, "{target}");
         }
     }
 
@@ -198,11 +305,11 @@ mod tests {
         ] {
             symlink(target, folder.join(link)).unwrap();
         }
-        let listing = Listing::of(&folder).unwrap();
+        let mut listing = Listing::of(&folder).unwrap();
 
         assert_eq!(paths(&listing), ["alias", "port"]);
         for path in ["away", "up/other", "leak", "loop"] {
-            assert!(listing.skips(path.as_bytes()), "{path}");
+            assert!(listing.skips(path.as_bytes()).unwrap(), "{path}");
         }
     }
 }

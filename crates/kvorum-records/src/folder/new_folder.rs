@@ -11,15 +11,18 @@ use std::path::{Path, PathBuf};
 
 use kvorum_cli::escape;
 use kvorum_cli::failure::{self, Failure};
-use tempfile::TempDir;
+use kvorum_cli::new_file::follow_links;
+use kvorum_cli::scratch::Scratch;
 
-use super::{PARTIAL_EXPORT, as_path, is_reserved, names, parents};
+use super::{as_path, entries, is_editor_leftover, is_reserved, names, parents};
 
 pub struct NewFolder {
     target: PathBuf,
     /// An existing folder is filled and not replaced, because it may be a mount point or a working directory.
     target_exists: bool,
-    partial: TempDir,
+    /// The folder in the scratch directory that gets the files.
+    partial: PathBuf,
+    _scratch: Scratch,
     prefix_bytes: usize,
     /// The subfolders made so far. The file system cannot tell, because it may take `a` and `A` for the same name.
     subfolders: BTreeSet<Vec<u8>>,
@@ -28,20 +31,23 @@ pub struct NewFolder {
 impl NewFolder {
     /// Prepares `target` for the keys of `prefix`. It must be missing, or empty but for git's files.
     pub fn at(target: &Path, prefix: &[u8]) -> Result<Self, Failure> {
+        let failure = |error: io::Error| cannot_write(target, &error);
+        let target = follow_links(target).map_err(failure)?;
         let target_exists = target.exists();
         let place = if target_exists {
-            check_empty(target)?;
-            target
+            check_empty(&target)?;
+            target.as_path()
         } else {
-            target.parent().unwrap_or(target)
+            target.parent().unwrap_or(&target)
         };
-        let partial = tempfile::Builder::new()
-            .prefix(PARTIAL_EXPORT)
-            .tempdir_in(Path::new(".").join(place));
+        let scratch = Scratch::create(&Path::new(".").join(place)).map_err(failure)?;
+        let partial = scratch.path().join("folder");
+        fs::create_dir(&partial).map_err(failure)?;
         Ok(NewFolder {
-            target: target.to_owned(),
+            target,
             target_exists,
-            partial: partial.map_err(|error| cannot_write(target, &error))?,
+            partial,
+            _scratch: scratch,
             prefix_bytes: prefix.len(),
             subfolders: BTreeSet::new(),
         })
@@ -59,6 +65,12 @@ impl NewFolder {
         if let Some(why) = names(path).find_map(why_unsafe) {
             return Err(refusal(why));
         }
+        if is_editor_leftover(path) {
+            eprintln!(
+                "warning: `{}` is named like an editor's backup or swap file, which is applied only if git tracks it",
+                escape::key(key)
+            );
+        }
         self.create(path, value).map_err(|error| match error.kind() {
             ErrorKind::AlreadyExists => {
                 refusal("another key has taken the name of the file or of one of its folders")
@@ -71,11 +83,11 @@ impl NewFolder {
     fn create(&mut self, path: &[u8], value: &[u8]) -> io::Result<()> {
         for parent in parents(path) {
             if self.subfolders.insert(parent.to_vec()) {
-                fs::create_dir(self.partial.path().join(as_path(parent)))?;
+                fs::create_dir(self.partial.join(as_path(parent)))?;
             }
         }
         // Values may be secrets, so only the owner can read them.
-        let file = self.partial.path().join(as_path(path));
+        let file = self.partial.join(as_path(path));
         File::options()
             .write(true)
             .create_new(true)
@@ -85,17 +97,15 @@ impl NewFolder {
     }
 
     /// Moves the files to the target.
-    pub fn commit(mut self) -> Result<(), Failure> {
+    pub fn commit(self) -> Result<(), Failure> {
         let failure = |error: io::Error| cannot_write(&self.target, &error);
         if !self.target_exists {
-            fs::rename(self.partial.path(), &self.target).map_err(failure)?;
-            self.partial.disable_cleanup(true);
-            return Ok(());
+            return fs::rename(&self.partial, &self.target).map_err(failure);
         }
 
         // A file may have appeared during the export, and a rename would replace it.
         check_empty(&self.target)?;
-        for entry in entries(self.partial.path()).map_err(failure)? {
+        for entry in entries(&self.partial).map_err(failure)? {
             fs::rename(entry.path(), self.target.join(entry.file_name())).map_err(failure)?;
         }
         Ok(())
@@ -110,10 +120,6 @@ fn why_unsafe(name: &[u8]) -> Option<&'static str> {
         _ if is_reserved(name) => Some("its path contains a name that is reserved for git or kvorum"),
         _ => None,
     }
-}
-
-fn entries(folder: &Path) -> io::Result<Vec<fs::DirEntry>> {
-    fs::read_dir(folder)?.collect()
 }
 
 fn check_empty(folder: &Path) -> Result<(), Failure> {
@@ -137,6 +143,8 @@ fn cannot_write(path: &Path, error: &io::Error) -> Failure {
 
 #[cfg(test)]
 mod tests {
+    use tempfile::TempDir;
+
     use super::*;
 
     #[test]

@@ -17,6 +17,8 @@ pub struct Change {
     pub before: Option<KeyValue>,
     /// The content of the file; `None` to delete the key.
     pub after: Option<Bytes>,
+    /// Whether the file matches an ignore rule, and is applied only because git tracks it.
+    pub matches_ignore_rule: bool,
 }
 
 /// What it takes to make a prefix equal to a folder.
@@ -53,6 +55,7 @@ impl Plan {
             key: record.key.clone(),
             before: Some(record),
             after,
+            matches_ignore_rule: false,
         });
     }
 }
@@ -67,7 +70,7 @@ async fn compare(client: Client, mut listing: Listing, prefix: Bytes, prune: boo
             let path = &record.key[prefix.len()..];
             match listing.files.remove(path) {
                 Some(file) => plan.add_key_with_file(record, read(&file, &mut buffer)?),
-                None if record.lease != 0 || listing.skips(path) => {}
+                None if record.lease != 0 || listing.skips(path)? => {}
                 None if prune => plan.replace(record, None),
                 None => plan.without_file += 1,
             }
@@ -81,7 +84,13 @@ async fn compare(client: Client, mut listing: Listing, prefix: Bytes, prune: boo
             key: [&prefix[..], &path[..]].concat().into(),
             before: None,
             after: Some(Bytes::copy_from_slice(read(&file, &mut buffer)?)),
+            matches_ignore_rule: false,
         });
+    }
+    for change in plan.changes.iter_mut().filter(|change| change.after.is_some()) {
+        change.matches_ignore_rule = listing
+            .repositories
+            .tracks_despite_rule(&change.key[prefix.len()..]);
     }
     plan.changes.sort_by(|one, other| one.key.cmp(&other.key));
     Ok(plan)
@@ -97,7 +106,7 @@ fn read<'a>(file: &Path, buffer: &'a mut Vec<u8>) -> Result<&'a [u8], Failure> {
             "cannot apply {}: it is too large for a value",
             file.display()
         ));
-        return Err(failure.advise("move it out of the folder, or list it in .gitignore"));
+        return Err(failure.advise("move it out of the folder, or make git ignore it"));
     }
     Ok(buffer.as_slice())
 }

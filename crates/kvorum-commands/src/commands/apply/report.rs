@@ -34,6 +34,8 @@ impl Report {
                 .map(|key| (key, "the key differs from its file, but has a lease")),
         );
 
+        warn_of_invisible_bytes(plan);
+
         let mut out = Output::start();
         let json = if is_json {
             Some(open_json(&mut out, plan)?)
@@ -71,13 +73,47 @@ pub fn print_skipped(skipped: impl ExactSizeIterator<Item = (impl AsRef<[u8]>, i
     }
 }
 
+/// Files are stored byte for byte, so what an editor or a checkout on Windows adds to them reaches the applications.
+fn warn_of_invisible_bytes(plan: &Plan) {
+    let warn = |what: &str, has_it: fn(&[u8]) -> bool| {
+        let gains_it = |change: &&Change| {
+            values(change).map(|value| value.is_some_and(|value| has_it(value))) == [false, true]
+        };
+        let mut gaining = plan.changes.iter().filter(gains_it);
+        if let Some(first) = gaining.next() {
+            let keys = count(1 + gaining.count() as u64, "key");
+            let first = escape::key(&first.key);
+            eprintln!(
+                "warning: files are stored byte for byte, which adds {what} to {keys} (first: {first})"
+            );
+        }
+    };
+    warn("a byte order mark", |value| {
+        matches!(
+            value,
+            [0xef, 0xbb, 0xbf, ..] | [0xff, 0xfe, ..] | [0xfe, 0xff, ..]
+        )
+    });
+    warn("CRLF or CR line ends", |value| {
+        value.contains(&b'\r') && str::from_utf8(value).is_ok()
+    });
+    warn("trailing empty lines", |value| {
+        value.ends_with(b"\n\n") || value.ends_with(b"\n\r\n")
+    });
+}
+
 fn print_text(out: &mut Output, plan: &Plan) -> Result<(), Failure> {
     for change in &plan.changes {
         let [before, after] = values(change).map(|value| value.map(version));
         let key = out.escaped_key(&change.key);
+        let mark = if change.matches_ignore_rule {
+            "\t(tracked by git, although it matches an ignore rule)"
+        } else {
+            ""
+        };
         writeln!(
             out,
-            "{} {key}\t{}",
+            "{} {key}\t{}{mark}",
             sign(change),
             words::change(before.as_ref(), after.as_ref())
         )?;
@@ -120,7 +156,11 @@ fn open_json(out: &mut Output, plan: &Plan) -> Result<Lists, Failure> {
 
 fn difference(change: &Change) -> Value {
     let [before, after] = values(change).map(|side| side.map(|value| with_bytes(json!({}), "value", value)));
-    with_bytes(json!({"before": before, "after": after}), "key", &change.key)
+    let mut difference = json!({"before": before, "after": after});
+    if change.matches_ignore_rule {
+        difference["matches_ignore_rule"] = true.into();
+    }
+    with_bytes(difference, "key", &change.key)
 }
 
 /// The values before and after the change.

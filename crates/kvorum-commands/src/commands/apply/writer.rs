@@ -1,8 +1,12 @@
 //! Writes a plan. Each key is written only if it is still as the plan has read it.
+//!
+//! A dry run takes the same steps with transactions that cannot succeed, so the cluster itself says what it would refuse.
 
 use kvorum_cli::escape;
 use kvorum_cli::failure::Failure;
-use kvorum_client::{Client, Condition, Op, Txn};
+use kvorum_client::proto::etcd::Compare;
+use kvorum_client::proto::etcd::compare::{CompareResult, CompareTarget, TargetUnion};
+use kvorum_client::{Client, Condition, Error, Op, Txn};
 use kvorum_model::limits::TXN_OPS_MAX;
 use kvorum_records::folder::Change;
 
@@ -16,21 +20,23 @@ pub struct RevisionSpan {
 }
 
 enum Attempt {
-    Written,
+    Accepted,
     TooLarge,
 }
 
 /// Its public fields tell what was written, also after a failure.
 pub struct PlanWriter {
     client: Client,
+    is_dry_run: bool,
     pub written: usize,
     pub spans: Vec<RevisionSpan>,
 }
 
 impl PlanWriter {
-    pub fn new(client: Client) -> Self {
+    pub fn new(client: Client, is_dry_run: bool) -> Self {
         PlanWriter {
             client,
+            is_dry_run,
             written: 0,
             spans: Vec::new(),
         }
@@ -40,7 +46,7 @@ impl PlanWriter {
         // Deletions come last, so that a renamed file has one of its two keys between any two batches.
         let mut changes: Vec<&Change> = changes.iter().collect();
         changes.sort_by_key(|change| change.after.is_none());
-        if let Attempt::Written = self.attempt(&changes).await? {
+        if let Attempt::Accepted = self.attempt(&changes).await? {
             return Ok(());
         }
 
@@ -57,7 +63,7 @@ impl PlanWriter {
         let mut waiting: Vec<&[&Change]> = changes.chunks(TXN_OPS_MAX).rev().collect();
         while let Some(batch) = waiting.pop() {
             match (self.attempt(batch).await?, batch) {
-                (Attempt::Written, _) => {}
+                (Attempt::Accepted, _) => {}
                 (Attempt::TooLarge, [change]) => return Err(too_large(change)),
                 (Attempt::TooLarge, _) => {
                     let (first, second) = batch.split_at(batch.len() / 2);
@@ -71,6 +77,9 @@ impl PlanWriter {
     async fn attempt(&mut self, batch: &[&Change]) -> Result<Attempt, Failure> {
         if !one_transaction::may_fit(total_bytes(batch)) {
             return Ok(Attempt::TooLarge);
+        }
+        if self.is_dry_run {
+            return self.rehearse(batch).await;
         }
         let txn = batch.iter().fold(Txn::new(), |txn, change| {
             txn.when(condition(change)).then(operation(change))
@@ -93,7 +102,7 @@ impl PlanWriter {
                 until: revision,
             }),
         }
-        Ok(Attempt::Written)
+        Ok(Attempt::Accepted)
     }
 
     /// Finds a file that fits into no batch before the first batch is written.
@@ -101,12 +110,46 @@ impl PlanWriter {
         let Some(largest) = changes.iter().max_by_key(|change| bytes(change)) else {
             return Ok(());
         };
-        // A member checks both branches of a transaction, and without a condition it never takes the second one.
-        match one_transaction::commit(&self.client, Txn::new().otherwise(operation(largest))).await? {
-            Some(_) => Ok(()),
-            None => Err(too_large(largest)),
+        match self.rehearse(&[*largest]).await? {
+            Attempt::Accepted => Ok(()),
+            Attempt::TooLarge => Err(too_large(largest)),
         }
     }
+
+    /// Sends a transaction with the keys and sizes of the batch, which changes nothing. A member checks limits, permissions
+    /// and space before the conditions.
+    async fn rehearse(&self, batch: &[&Change]) -> Result<Attempt, Failure> {
+        let mut txn = Txn::new();
+        for (index, change) in batch.iter().enumerate() {
+            txn = txn.when(if index == 0 {
+                impossible(change)
+            } else {
+                condition(change)
+            });
+            // The transaction reaches the log and the backup, where values that were never applied do not belong.
+            txn = txn.then(match &change.after {
+                Some(value) => Op::put(&change.key, vec![0_u8; value.len()]),
+                None => Op::delete(&change.key),
+            });
+        }
+        match one_transaction::commit(&self.client, txn).await {
+            Ok(Some(_)) => Ok(Attempt::Accepted),
+            Ok(None) => Ok(Attempt::TooLarge),
+            Err(Error::Unknown { message }) => Err(Error::Unavailable { message }.into()),
+            Err(error) => Err(error.into()),
+        }
+    }
+}
+
+/// A condition that never holds: no revision is negative.
+fn impossible(change: &Change) -> Condition {
+    Condition::from(Compare {
+        key: change.key.clone(),
+        target: CompareTarget::Mod.into(),
+        result: CompareResult::Less.into(),
+        target_union: Some(TargetUnion::ModRevision(0)),
+        ..Compare::default()
+    })
 }
 
 fn condition(change: &Change) -> Condition {
@@ -137,5 +180,5 @@ fn too_large(change: &Change) -> Failure {
         "`{key}` ({}) is too large for a request",
         size(bytes(change) as u64)
     ))
-    .advise("list its file in .gitignore, or raise the members' --request-bytes-max")
+    .advise("move its file out of the folder, or raise the members' --request-bytes-max")
 }

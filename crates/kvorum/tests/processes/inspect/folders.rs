@@ -17,6 +17,7 @@ async fn folders_are_applied_and_exported() {
     only_differences_are_written_and_can_be_undone(&shell).await;
     doubtful_prunes_are_refused(&shell).await;
     several_transactions_need_consent(&shell).await;
+    invisible_bytes_are_named(&shell).await;
     for seed in 0..kvorum_testkit::scaled(6) {
         export_then_apply_changes_nothing(&shell, seed).await;
         concurrent_update_is_not_lost(&shell, seed).await;
@@ -92,13 +93,23 @@ async fn several_transactions_need_consent(shell: &Shell) {
         .await
         .failed(1, &["nothing was written", "--in-batches"]);
 
+    shell
+        .try_run(&apply(&folder, "--prefix b/ --dry-run"))
+        .await
+        .failed(1, &["would fail", "--in-batches"]);
+    shell
+        .run(&apply(&folder, "--prefix b/ --dry-run --in-batches"))
+        .await;
+
     let in_batches = apply(&folder, "--prefix b/ --in-batches");
     let large = folder.path().join("large");
     fs::write(&large, vec![0_u8; 3 << 20]).unwrap();
-    shell
-        .try_run(&in_batches)
-        .await
-        .failed(1, &["b/large", "too large"]);
+    for flag in ["--dry-run", ""] {
+        shell
+            .try_run(&format!("{in_batches} {flag}"))
+            .await
+            .failed(1, &["b/large", "too large"]);
+    }
     assert!(stored(shell, "b/").await.is_empty());
 
     fs::remove_file(large).unwrap();
@@ -108,6 +119,19 @@ async fn several_transactions_need_consent(shell: &Shell) {
         .run(&format!("{} --yes", applied["undo"][0].as_str().unwrap()))
         .await;
     assert!(stored(shell, "b/").await.is_empty());
+}
+
+async fn invisible_bytes_are_named(shell: &Shell) {
+    for (content, cause) in [
+        ("a\r\n", "CRLF"),
+        ("\u{feff}a", "byte order mark"),
+        ("a\n\n", "empty lines"),
+    ] {
+        let folder = folder_with(["port"], content);
+        let ran = shell.try_run(&apply(&folder, "--prefix c/")).await;
+        assert!(ran.stderr.contains(cause), "{ran:?}");
+        assert_eq!(stored(shell, "c/").await["port"], content.as_bytes());
+    }
 }
 
 async fn export_then_apply_changes_nothing(shell: &Shell, seed: u64) {
