@@ -4,14 +4,13 @@ use std::ffi::OsString;
 use std::io::{BufWriter, IsTerminal, Write};
 use std::path::Path;
 
-use bytes::Bytes;
 use clap::Args;
 use kvorum_cli::args::{ClientArgs, LONG_TIMEOUT, is_dash};
 use kvorum_cli::escape::{self, KeySyntax};
 use kvorum_cli::failure::{Failure, revision_failure};
 use kvorum_cli::help::example;
 use kvorum_cli::moment::{self, Moment, revision_at};
-use kvorum_cli::new_file::NewFile;
+use kvorum_cli::new_file::{NewFile, is_standard_output};
 use kvorum_cli::permitted::{RESTRICTED, readable_parts};
 use kvorum_cli::text::counted;
 use kvorum_client::{Client, KeyValue, prefix_range};
@@ -26,7 +25,7 @@ use crate::record::ExportLine;
 #[command(before_help = example(&["kvorum export records.jsonl", "kvorum export --prefix app/ app.jsonl", "kvorum export --prefix app/ config/"]))]
 #[command(after_help = moment::HELP)]
 pub struct ExportArgs {
-    /// File to write, or `-` for standard output. The file appears when it is complete. A new or empty folder, with a slash at its end, gets one file for each key without a lease
+    /// File, pipe or device to write, or `-` for standard output. A file appears when it is complete. A new or empty folder, with a slash at its end, gets one file for each key without a lease
     #[arg(default_value = "-")]
     file: OsString,
     /// Prefix of the keys
@@ -38,6 +37,9 @@ pub struct ExportArgs {
     /// Time or revision to read at
     #[arg(long, value_name = "MOMENT", value_parser = moment::parse, conflicts_with = "rev")]
     at: Option<Moment>,
+    /// Leave out keys that have a lease, such as locks. An import would make them permanent
+    #[arg(long)]
+    skip_leased: bool,
     #[command(flatten)]
     syntax: KeySyntax,
     /// Read from the connected member without asking the others; may return old data
@@ -45,6 +47,23 @@ pub struct ExportArgs {
     serializable: bool,
     #[command(flatten)]
     pub client: ClientArgs,
+}
+
+/// The records to export.
+struct Selection {
+    client: Client,
+    prefix: Vec<u8>,
+    revision: i64,
+    serializable: bool,
+    skip_leased: bool,
+}
+
+#[derive(Default)]
+struct Exported {
+    records: u64,
+    /// The number of keys with a lease, whether they were written or not.
+    leased: u64,
+    revision: i64,
 }
 
 /// Writes the records to standard output, a file or a folder.
@@ -62,36 +81,42 @@ async fn export(args: ExportArgs) -> Result<(), Failure> {
         .syntax
         .read(args.prefix.clone().unwrap_or_default())?
         .into_encoded_bytes();
-    let range = prefix_range(&prefix);
     let inspect = client.inspect().serializable(args.serializable);
-    let at = revision_at(inspect, args.at).await?.unwrap_or(args.rev);
-    if is_dash(&args.file) {
-        let mut out = BufWriter::with_capacity(1 << 16, std::io::stdout().lock());
-        let is_terminal = std::io::stdout().is_terminal();
-        read(&client, range, at, args.serializable, |record| {
-            write_line(&mut out, record, is_terminal)
-        })
-        .await?;
-        return Ok(out.flush()?);
-    }
+    let revision = revision_at(inspect, args.at).await?.unwrap_or(args.rev);
+    let mut selection = Selection {
+        client,
+        prefix,
+        revision,
+        serializable: args.serializable,
+        skip_leased: args.skip_leased,
+    };
 
     let path = Path::new(&args.file);
-    let (records, revision) = if args.file.as_encoded_bytes().ends_with(b"/") || path.is_dir() {
+    if is_dash(&args.file) || is_standard_output(path) {
+        let mut out = BufWriter::with_capacity(1 << 16, std::io::stdout().lock());
+        let is_terminal = std::io::stdout().is_terminal();
+        let exported = read(&selection, |record| write_line(&mut out, record, is_terminal)).await?;
+        out.flush()?;
+        report_leased(&selection, &exported);
+        return Ok(());
+    }
+
+    let exported = if args.file.as_encoded_bytes().ends_with(b"/") || path.is_dir() {
         // `export app/` reads like `ls app/`, but would write the whole store into a folder of that name.
         if args.prefix.is_none() {
             let failure = Failure::error(format!("cannot write {}: it names a directory", path.display()));
             return Err(failure.advise("name a file, or select the keys for this folder with --prefix"));
         }
-        write_folder(&client, &prefix, at, args.serializable, path).await?
+        // With a file, `apply` would bring a leased key back for good once its lease has ended.
+        selection.skip_leased = true;
+        write_folder(&selection, path).await?
     } else {
-        let mut out = NewFile::at(path)?;
-        let exported = read(&client, range, at, args.serializable, |record| {
-            write_line(&mut out, record, false)
-        })
-        .await?;
-        out.commit()?;
-        exported
+        write_file(&selection, path).await?
     };
+    report_leased(&selection, &exported);
+    let Exported {
+        records, revision, ..
+    } = exported;
     match args.client.json() {
         true => println!("{}", json!({"records": records, "revision": revision})),
         false => eprintln!("exported {} at revision {revision}", counted(records, "record")),
@@ -110,47 +135,50 @@ fn write_line(out: &mut impl Write, record: &KeyValue, is_terminal: bool) -> Res
     Ok(out.write_all(b"\n")?)
 }
 
-/// Returns the number of files and the revision at which their keys were read.
-async fn write_folder(
-    client: &Client,
-    prefix: &[u8],
-    revision: i64,
-    serializable: bool,
-    path: &Path,
-) -> Result<(u64, i64), Failure> {
-    check_prefix(prefix)?;
-    let mut folder = NewFolder::at(path, prefix)?;
-
-    // With a file, `apply` would bring a leased key back for good once its lease has ended.
-    let mut leased = 0;
-    let write = |record: &KeyValue| {
-        if record.lease != 0 {
-            leased += 1;
-            return Ok(());
-        }
-        folder.add(&record.key, &record.value)
-    };
-    let (records, revision) = read(client, prefix_range(prefix), revision, serializable, write).await?;
-    folder.commit()?;
-
-    if leased > 0 {
-        eprintln!("skipped {} with a lease", counted(leased, "key"));
-    }
-    Ok((records - leased, revision))
+async fn write_file(selection: &Selection, path: &Path) -> Result<Exported, Failure> {
+    let mut out = NewFile::at(path)?;
+    let is_terminal = out.as_file().is_terminal();
+    let exported = read(selection, |record| write_line(&mut out, record, is_terminal)).await?;
+    out.commit()?;
+    Ok(exported)
 }
 
-/// Passes each record to `write`. Returns the record count and the revision at which they were read.
+async fn write_folder(selection: &Selection, path: &Path) -> Result<Exported, Failure> {
+    check_prefix(&selection.prefix)?;
+    let mut folder = NewFolder::at(path, &selection.prefix)?;
+    let exported = read(selection, |record| folder.add(&record.key, &record.value)).await?;
+    folder.commit()?;
+    Ok(exported)
+}
+
+fn report_leased(selection: &Selection, exported: &Exported) {
+    let keys = counted(exported.leased, "key");
+    match exported.leased {
+        0 => {}
+        _ if selection.skip_leased => eprintln!("skipped {keys} with a lease"),
+        _ => eprintln!(
+            "warning: exported {keys} with a lease; an import makes such keys permanent, so a lock would be held for \
+             ever (--skip-leased leaves them out)"
+        ),
+    }
+}
+
+/// Passes each record to `write`.
 async fn read(
-    client: &Client,
-    range: (Bytes, Bytes),
-    revision: i64,
-    serializable: bool,
+    selection: &Selection,
     mut write: impl FnMut(&KeyValue) -> Result<(), Failure>,
-) -> Result<(u64, i64), Failure> {
+) -> Result<Exported, Failure> {
+    let Selection {
+        ref client,
+        revision,
+        serializable,
+        ..
+    } = *selection;
+    let range = prefix_range(&selection.prefix);
     let mut export = client.export(range.clone(), revision, serializable);
     // The parts that a restricted user may read, once the whole range has been refused.
     let mut later_parts: Option<std::vec::IntoIter<_>> = None;
-    let mut records = 0;
+    let mut exported = Exported::default();
     loop {
         let chunk = match export.next().await {
             Ok(Some(chunk)) => chunk,
@@ -161,7 +189,7 @@ async fn read(
                 }
                 None => break,
             },
-            Err(refusal) if records == 0 && later_parts.is_none() => {
+            Err(refusal) if exported.records == 0 && later_parts.is_none() => {
                 let mut parts = match readable_parts(client, &range, refusal).await {
                     Ok(parts) => parts.into_iter(),
                     Err(error) => return Err(revision_failure(client, revision, error).await),
@@ -173,8 +201,14 @@ async fn read(
             }
             Err(error) => return Err(revision_failure(client, revision, error).await),
         };
-        chunk.iter().try_for_each(&mut write)?;
-        records += chunk.len() as u64;
+        for record in &chunk {
+            exported.leased += u64::from(record.lease != 0);
+            if record.lease == 0 || !selection.skip_leased {
+                write(record)?;
+                exported.records += 1;
+            }
+        }
     }
-    Ok((records, export.revision()))
+    exported.revision = export.revision();
+    Ok(exported)
 }

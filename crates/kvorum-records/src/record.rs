@@ -84,9 +84,18 @@ struct ResponseRecord {
     lease: Option<serde_json::Value>,
 }
 
-/// Parses a record of the response to `get`. Returns key and value, and whether the key has a lease.
-pub(crate) fn parse_response_record(text: &[u8], encoding: Encoding) -> Result<(Bytes, Bytes, bool), String> {
+/// A record of an input file.
+pub(crate) struct InputRecord {
+    pub key: Bytes,
+    /// etcdctl writes no value if it is empty, and none at all with `--keys-only`.
+    pub value: Option<Bytes>,
+    pub has_lease: bool,
+}
+
+/// Parses a record of the response to `get`.
+pub(crate) fn parse_response_record(text: &[u8], encoding: Encoding) -> Result<InputRecord, String> {
     let record: ResponseRecord = serde_json::from_slice(text).map_err(|error| malformed(&error))?;
+    let has_value = record.value.is_some() || record.value_b64.is_some();
     let [key, key_b64, value, value_b64] = match encoding {
         Encoding::Text => [record.key, record.key_b64, record.value, record.value_b64],
         Encoding::Base64 => [None, record.key, None, Some(record.value.unwrap_or_default())],
@@ -98,11 +107,11 @@ pub(crate) fn parse_response_record(text: &[u8], encoding: Encoding) -> Result<(
         value,
         value_b64,
     })?;
-    Ok((
+    Ok(InputRecord {
         key,
-        value,
-        record.lease.is_some_and(|lease| lease != 0 && lease != "0"),
-    ))
+        value: has_value.then_some(value),
+        has_lease: record.lease.is_some_and(|lease| lease != 0 && lease != "0"),
+    })
 }
 
 fn pair(line: ImportLine<'_>) -> Result<(Bytes, Bytes), String> {

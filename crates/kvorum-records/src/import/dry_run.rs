@@ -48,6 +48,10 @@ impl DryRun {
         })
     }
 
+    pub(super) fn client(&self) -> Option<Client> {
+        Some(self.cluster.as_ref().ok()?.client.clone())
+    }
+
     pub(super) fn check(&mut self, place: Place, key: &Bytes, value: &Bytes) -> Result<(), Failure> {
         if let Ok(Cluster {
             writable: Some(writable),

@@ -9,12 +9,11 @@
 use std::fmt;
 use std::io::{self, BufRead, BufReader, Cursor, Read};
 
-use bytes::Bytes;
 use flate2::read::MultiGzDecoder;
 use kvorum_cli::failure::{self, Failure};
 
 use super::utf16::Utf16;
-use crate::record::{Encoding, parse_line, parse_response_record};
+use crate::record::{Encoding, InputRecord, parse_line, parse_response_record};
 
 /// Maximum length of a record, in bytes. Large enough for 1.5 MiB (the default request limit) in which every byte is escaped.
 const RECORD_BYTES_MAX: usize = 16 << 20;
@@ -39,14 +38,6 @@ impl fmt::Display for Place {
             Place::Record(number) => write!(f, "record {number}"),
         }
     }
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Record {
-    pub place: Place,
-    pub key: Bytes,
-    pub value: Bytes,
-    pub has_lease: bool,
 }
 
 /// What the reader is inside of.
@@ -133,7 +124,7 @@ impl Input {
         self.within != Within::Lines
     }
 
-    pub(super) fn next(&mut self) -> Result<Option<Record>, Failure> {
+    pub(super) fn next(&mut self) -> Result<Option<(Place, InputRecord)>, Failure> {
         let read = match self.within {
             Within::Lines => self.next_line(),
             _ => self.next_of_document(),
@@ -141,12 +132,7 @@ impl Input {
         let place = self.place();
         let read = read.map_err(|failure| failure.context(&place.to_string()))?;
         self.count += 1;
-        Ok(read.map(|(key, value, has_lease)| Record {
-            place,
-            key,
-            value,
-            has_lease,
-        }))
+        Ok(read.map(|record| (place, record)))
     }
 
     /// The place of the record that is being read.
@@ -158,7 +144,7 @@ impl Input {
     }
 
     /// Blank lines are counted, but not returned.
-    fn next_line(&mut self) -> Result<Option<(Bytes, Bytes, bool)>, Failure> {
+    fn next_line(&mut self) -> Result<Option<InputRecord>, Failure> {
         loop {
             self.buffer.clear();
             let mut line = (&mut self.input).take(RECORD_BYTES_MAX as u64 + 1);
@@ -169,15 +155,12 @@ impl Input {
                 0 => return Ok(None),
                 read if read > RECORD_BYTES_MAX => return Err(too_long()),
                 _ if self.buffer.trim_ascii().is_empty() => self.count += 1,
-                _ => {
-                    let (key, value) = parse_line(self.buffer.trim_ascii()).map_err(refused_record)?;
-                    return Ok(Some((key, value, false)));
-                }
+                _ => return plain_record(self.buffer.trim_ascii()).map(Some),
             }
         }
     }
 
-    fn next_of_document(&mut self) -> Result<Option<(Bytes, Bytes, bool)>, Failure> {
+    fn next_of_document(&mut self) -> Result<Option<InputRecord>, Failure> {
         loop {
             let within = self.within;
             match within {
@@ -187,9 +170,9 @@ impl Input {
                     Some(_) => self.enter(b'{', Within::Response(None))?,
                 },
                 Within::Objects if self.peek()?.is_none() => return Ok(None),
-                Within::Objects => return self.plain_record().map(Some),
+                Within::Objects => return plain_record(self.value()?).map(Some),
                 Within::Array if self.has_more(b']', Within::Nothing)? => {
-                    return self.plain_record().map(Some);
+                    return plain_record(self.value()?).map(Some);
                 }
                 Within::Records(encoding) if self.has_more(b']', Within::Response(Some(encoding)))? => {
                     return parse_response_record(self.value()?, encoding)
@@ -202,11 +185,6 @@ impl Input {
                 _ => {}
             }
         }
-    }
-
-    fn plain_record(&mut self) -> Result<(Bytes, Bytes, bool), Failure> {
-        let (key, value) = parse_line(self.value()?).map_err(refused_record)?;
-        Ok((key, value, false))
     }
 
     /// Reads a field of a response, or the beginning of its records.
@@ -316,12 +294,25 @@ impl Input {
     }
 }
 
+fn plain_record(text: &[u8]) -> Result<InputRecord, Failure> {
+    let (key, value) = parse_line(text).map_err(refused_record)?;
+    Ok(InputRecord {
+        key,
+        value: Some(value),
+        has_lease: false,
+    })
+}
+
 /// Adds the remedy for records that other tools have printed.
 fn refused_record(why: String) -> Failure {
     if why.starts_with("unknown field") && why.contains("revision`") {
         return Failure::usage(
             "it is part of a response; import the whole response, which tells the encoding",
         );
+    }
+    if why.starts_with("unknown field `flags`") {
+        return Failure::usage("the file looks like a Consul export, whose values are in base64")
+            .advise("convert it with `jq '.[] | {key, value_b64: .value}'`");
     }
     if why.starts_with("invalid type") && why.contains("expected a string") {
         return Failure::usage(why)
@@ -358,17 +349,19 @@ mod tests {
         let mut found = Vec::new();
         loop {
             match input.next() {
-                Ok(Some(Record {
+                Ok(Some((
                     place,
-                    key,
-                    value,
-                    has_lease,
-                })) => {
+                    InputRecord {
+                        key,
+                        value,
+                        has_lease,
+                    },
+                ))) => {
                     let lease = if has_lease { "*" } else { "" };
                     found.push(format!(
                         "{place} {}={}{lease}",
                         key.escape_ascii(),
-                        value.escape_ascii()
+                        value.unwrap_or_default().escape_ascii()
                     ));
                 }
                 Ok(None) => return found,
@@ -462,6 +455,7 @@ mod tests {
                 "neither `value` nor",
             ),
             (r#"{"header":{},"kvs":[{"key":"a!"}]}"#, "not base64"),
+            (r#"[{"key":"a","flags":0,"value":"MQ=="}]"#, "Consul export"),
             ("[]x", "expected `{`, found `x`"),
         ] {
             let found = read(text);

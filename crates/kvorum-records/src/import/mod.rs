@@ -6,6 +6,7 @@
 
 mod dry_run;
 mod input;
+mod stored;
 mod utf16;
 
 use std::collections::HashSet;
@@ -28,8 +29,9 @@ use serde_json::json;
 use tokio::task::JoinSet;
 
 use self::dry_run::DryRun;
-use self::input::{Input, Place, Record};
+use self::input::{Input, Place};
 use crate::Running;
+use crate::record::InputRecord;
 
 /// A batch is full once its keys and values reach this many bytes, which is well below the request size limit.
 const BATCH_BYTES: usize = 256 * 1024;
@@ -49,6 +51,9 @@ pub struct ImportArgs {
     /// Also import keys that had a lease, such as locks. They become permanent
     #[arg(long, alias = "with-leased")]
     include_leased: bool,
+    /// Leave keys alone that have a lease in the cluster now. Overwriting such a key makes it permanent
+    #[arg(long, conflicts_with = "include_leased")]
+    skip_leased: bool,
     /// Number of concurrent transactions
     #[arg(long, value_name = "N", default_value_t = 32, value_parser = clap::value_parser!(u16).range(1..=1024))]
     in_flight: u16,
@@ -66,6 +71,45 @@ struct Batch {
     records: Vec<(Place, Bytes, Bytes)>,
     /// Total size of the keys and values.
     bytes: usize,
+    /// The keys whose records have no value.
+    without_value: Vec<Bytes>,
+    /// The keys that have a lease in the cluster.
+    leased: Vec<Bytes>,
+}
+
+/// What an import does with keys that have a lease, and how many it has met.
+#[derive(Default)]
+struct Leases {
+    includes_those_of_file: bool,
+    skips_those_of_cluster: bool,
+    /// `None` before the first batch.
+    may_exist_in_cluster: Option<bool>,
+    keys_in_file: u64,
+    keys_in_cluster: u64,
+}
+
+impl Leases {
+    fn report(&self) {
+        let keys = counted(self.keys_in_file, "key");
+        match self.keys_in_file {
+            0 => {}
+            _ if self.includes_those_of_file => eprintln!(
+                "warning: the file has {keys} that had a lease, and --include-leased makes such keys permanent"
+            ),
+            _ => eprintln!(
+                "left out {keys} that had a lease; --include-leased imports such keys as permanent ones"
+            ),
+        }
+        let keys = counted(self.keys_in_cluster, "key");
+        match self.keys_in_cluster {
+            0 => {}
+            _ if self.skips_those_of_cluster => eprintln!("left out {keys} with a lease in the cluster"),
+            _ => eprintln!(
+                "warning: the import overwrites {keys} with a lease, which makes such keys permanent \
+                 (--skip-leased leaves them alone)"
+            ),
+        }
+    }
 }
 
 /// Writes the records of the file to the cluster.
@@ -114,7 +158,7 @@ async fn import(args: ImportArgs) -> Result<(), Failure> {
         false => None,
     };
     let mut import = Import {
-        client,
+        client: client.or_else(|| dry_run.as_ref()?.client()),
         dry_run,
         in_flight_max: args.in_flight.into(),
         batch_max: args.batch.into(),
@@ -122,13 +166,19 @@ async fn import(args: ImportArgs) -> Result<(), Failure> {
         keys: HashSet::new(),
         records: 0,
         in_doubt: false,
-        leased: (!args.include_leased).then_some(0),
+        leases: Leases {
+            includes_those_of_file: args.include_leased,
+            skips_those_of_cluster: args.skip_leased,
+            ..Leases::default()
+        },
+        has_warned_of_values: false,
         progress: progress(length),
     };
     let started = Instant::now();
     let mut input = Input::new(Box::new(import.progress.wrap_read(input)))?;
     let outcome = import.run(&mut input).await;
     import.progress.finish_and_clear();
+    import.leases.report();
     let records = import.records;
     if let Err(failure) = outcome {
         if args.dry_run {
@@ -146,12 +196,6 @@ async fn import(args: ImportArgs) -> Result<(), Failure> {
     }
     if let Some(dry_run) = &import.dry_run {
         dry_run.finish().await?;
-    }
-    if let Some(leased @ 1..) = import.leased {
-        eprintln!(
-            "left out {} that had a lease; --include-leased imports such keys as permanent ones",
-            counted(leased, "key")
-        );
     }
     if input.is_partial {
         eprintln!("warning: the file has only a part of its range, because it was read with a limit");
@@ -199,7 +243,7 @@ struct Stopped {
 }
 
 struct Import {
-    /// `None` in a dry run.
+    /// `None` in a dry run without a cluster.
     client: Option<Client>,
     dry_run: Option<DryRun>,
     in_flight_max: usize,
@@ -211,8 +255,8 @@ struct Import {
     records: u64,
     /// True if the import failed and may have written more records than `records` counts.
     in_doubt: bool,
-    /// Number of records that were left out because of their lease; `None` if they are imported.
-    leased: Option<u64>,
+    leases: Leases,
+    has_warned_of_values: bool,
     progress: ProgressBar,
 }
 
@@ -221,20 +265,24 @@ impl Import {
         let mut batch = Batch::default();
         let mut batched: HashSet<Bytes> = HashSet::new();
         let result = loop {
-            let Record {
+            let (
                 place,
-                key,
-                value,
-                has_lease,
-            } = match input.next() {
+                InputRecord {
+                    key,
+                    value,
+                    has_lease,
+                },
+            ) = match input.next() {
                 Ok(Some(record)) => record,
                 Ok(None) => break Ok(()),
                 Err(failure) => break Err(failure),
             };
-            if let Some(leased) = self.leased.as_mut().filter(|_| has_lease) {
-                *leased += 1;
+            self.leases.keys_in_file += u64::from(has_lease);
+            if has_lease && !self.leases.includes_those_of_file {
                 continue;
             }
+            let has_value = value.is_some();
+            let value = value.unwrap_or_default();
             if let Some(dry_run) = &mut self.dry_run {
                 dry_run.check(place, &key, &value)?;
             }
@@ -246,6 +294,9 @@ impl Import {
             if self.keys.contains(&key) {
                 self.drain().await?;
             }
+            if !has_value {
+                batch.without_value.push(key.clone());
+            }
             batch.bytes += key.len() + value.len();
             batched.insert(key.clone());
             batch.records.push((place, key, value));
@@ -256,7 +307,14 @@ impl Import {
         result
     }
 
-    async fn send(&mut self, batch: Batch) -> Result<(), Failure> {
+    async fn send(&mut self, mut batch: Batch) -> Result<(), Failure> {
+        if !self.has_warned_of_values
+            && let Some(warning) =
+                stored::warning_of_emptied_values(self.client.as_ref(), &batch.without_value).await
+        {
+            self.progress.suspend(|| eprintln!("{warning}"));
+            self.has_warned_of_values = true;
+        }
         let Some(client) = self.client.clone().filter(|_| !batch.records.is_empty()) else {
             self.records += batch.records.len() as u64;
             return Ok(());
@@ -266,8 +324,23 @@ impl Import {
         }
         self.keys
             .extend(batch.records.iter().map(|(_, key, _)| key.clone()));
-        self.running
-            .spawn(async move { write(&client, &batch).await.map(|()| batch) });
+
+        let may_have_leases = match self.leases.may_exist_in_cluster {
+            Some(known) => known,
+            None => stored::may_have_leases(&client).await?,
+        };
+        self.leases.may_exist_in_cluster = Some(may_have_leases);
+        let skips_leased = self.leases.skips_those_of_cluster;
+        let is_dry_run = self.dry_run.is_some();
+        self.running.spawn(async move {
+            if may_have_leases || skips_leased {
+                find_leased(&client, &mut batch, skips_leased).await?;
+            }
+            if !is_dry_run {
+                write(&client, &batch).await?;
+            }
+            Ok(batch)
+        });
         Ok(())
     }
 
@@ -287,7 +360,8 @@ impl Import {
         };
         self.records += batch.records.len() as u64;
         self.progress.set_message(counted(self.records, "record"));
-        for (_, key, _) in &batch.records {
+        self.leases.keys_in_cluster += batch.leased.len() as u64;
+        for key in batch.records.iter().map(|(_, key, _)| key).chain(&batch.leased) {
             self.keys.remove(key);
         }
         Ok(())
@@ -313,6 +387,24 @@ impl Import {
         }
         Ok(())
     }
+}
+
+/// Notes the keys of a batch that have a lease in the cluster. With `skip`, it also removes their records.
+async fn find_leased(client: &Client, batch: &mut Batch, skip: bool) -> Result<(), Stopped> {
+    let keys = batch.records.iter().map(|(_, key, _)| key.clone()).collect();
+    batch.leased = match stored::leased(client, keys).await {
+        Ok(leased) => leased,
+        // A user who may only write can still import, but gets no warning.
+        Err(Error::Rejected { .. }) if !skip => Vec::new(),
+        Err(error) => {
+            let failure = Failure::from(error).context("cannot check which keys have a lease");
+            return Err(Stopped { failure, written: 0 });
+        }
+    };
+    if skip {
+        batch.records.retain(|(_, key, _)| !batch.leased.contains(key));
+    }
+    Ok(())
 }
 
 /// Writes a batch. If the server rejects the batch, retries record by record, so that the error can name the record.
@@ -354,7 +446,7 @@ pub fn fuzz(input: &[u8]) -> bool {
     };
     loop {
         match input.next() {
-            Ok(Some(record)) => assert!(!record.key.is_empty()),
+            Ok(Some((_, record))) => assert!(!record.key.is_empty()),
             ended => return ended.is_ok(),
         }
     }
