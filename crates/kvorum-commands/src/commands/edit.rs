@@ -2,6 +2,8 @@
 //!
 //! The file with the user's text is deleted only if the text is saved or unchanged.
 
+mod form;
+
 use std::ffi::OsString;
 use std::fs::{self, Permissions};
 use std::io::{self, IsTerminal};
@@ -9,10 +11,11 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use clap::Args;
-use kvorum_cli::child::{CREDENTIALS_VARIABLE, Child};
+use kvorum_cli::child::{self, CREDENTIALS_VARIABLE};
 use kvorum_cli::escape::{self, KeySyntax};
 use kvorum_cli::failure::{self, Failure};
 use kvorum_cli::help::example;
+use kvorum_cli::text;
 use kvorum_client::proto::etcd::PutRequest;
 use kvorum_client::{Client, KeyValue};
 use serde_json::json;
@@ -28,8 +31,9 @@ use crate::{ClientArgs, Output, TIMEOUT, key, run_client};
 const FILE_NAME_BYTES_MAX: usize = 64;
 
 const AFTER_HELP: &str = "\
-Runs $EDITOR, or vi. The value is saved only if nobody has changed the key meanwhile; otherwise the command names a file \
-with your text. The key keeps its lease. If the value had no final newline, the one that editors add is removed.";
+Runs $VISUAL, $EDITOR, or vi. The value is saved only if nobody has changed the key meanwhile; otherwise the command names a file \
+with your text. The key keeps its lease. The value keeps its line ends, final newline and byte order mark, \
+whatever the editor saves.";
 
 /// Change a value in your editor
 #[derive(Args)]
@@ -115,7 +119,8 @@ fn file_name(key: &[u8]) -> String {
 }
 
 async fn run_editor(file: &Path) -> Result<(), Failure> {
-    let editor = match std::env::var_os("EDITOR").filter(|editor| !editor.is_empty()) {
+    let mut chosen = ["VISUAL", "EDITOR"].into_iter().filter_map(std::env::var_os);
+    let editor = match chosen.find(|editor| !editor.is_empty()) {
         Some(editor) => editor,
         None if io::stdin().is_terminal() => OsString::from("vi"),
         None => return Err(Failure::usage("cannot run vi without a terminal; set EDITOR")),
@@ -131,7 +136,8 @@ async fn run_editor(file: &Path) -> Result<(), Failure> {
     command.arg("-c").arg(script).arg("sh").arg(file);
     command.env_remove(CREDENTIALS_VARIABLE);
 
-    let status = Child::start(command)?.wait().await?;
+    let status = command.status().await;
+    let status = status.map_err(|error| child::cannot_run(command.as_std(), &error))?;
     if !status.success() {
         return Err(Failure::error(format!(
             "nothing was written: the editor {} failed ({status})",
@@ -142,13 +148,16 @@ async fn run_editor(file: &Path) -> Result<(), Failure> {
 }
 
 async fn save(client: &Client, original: &KeyValue, file: &Path) -> Result<Option<i64>, Failure> {
-    let mut text = fs::read(file).map_err(|error| {
+    let saved = fs::read(file).map_err(|error| {
         Failure::error(format!("cannot read {}: {}", file.display(), failure::os(&error)))
     })?;
-    // Most editors add a final newline, which would break a host name or a password.
-    if text.ends_with(b"\n") && !original.value.ends_with(b"\n") {
-        text.pop();
+    let edited =
+        text::decode(saved.clone()).map_err(|why| Failure::error(format!("nothing was written: {why}")))?;
+    let text = form::restore(&String::from_utf8_lossy(&original.value), &edited).into_bytes();
+    if saved.strip_suffix(b"\n") == Some(&text[..]) {
         eprintln!("the final newline is left out, because the value had none");
+    } else if saved != text {
+        eprintln!("the editor changed the line ends or the encoding; the value keeps its own");
     }
     if text == original.value {
         return Ok(None);

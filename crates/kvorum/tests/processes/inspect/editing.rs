@@ -18,7 +18,9 @@ async fn keys_are_edited_copied_and_moved() {
     let directory = tempfile::tempdir().unwrap();
     put_writes_only_if_its_condition_holds(&shell).await;
     edit_saves_or_keeps_the_text(&shell, directory.path()).await;
+    edit_prefers_visual_and_keeps_the_form(&shell).await;
     cp_and_mv_write_all_or_nothing(&shell).await;
+    neighbours_of_a_prefix_are_named(&shell).await;
     edit_loses_no_concurrent_update(&shell, directory.path()).await;
     mv_loses_no_concurrent_update(&shell).await;
 }
@@ -37,6 +39,7 @@ async fn edit(shell: &Shell, directory: &Path, key: &str, editor: &str) -> Ran {
     let mut command = shell.command(&format!("kvorum edit {key}"));
     command
         .env("EDITOR", editor)
+        .env("VISUAL", "")
         .env("TMPDIR", directory)
         .env("PROGRAM", crate::program::binary());
     Ran::of(command).await
@@ -87,6 +90,25 @@ async fn edit_saves_or_keeps_the_text(shell: &Shell, directory: &Path) {
         assert_eq!(kept_text(&refused), "mine\n");
         assert_eq!(values(shell, "host").await, "theirs");
     }
+}
+
+async fn edit_prefers_visual_and_keeps_the_form(shell: &Shell) {
+    for saved in [r"b\r\n", r"\357\273\277b\n\n", r"\377\376b\000"] {
+        shell.fill(["form"], "a").await;
+        let mut command = shell.command("kvorum edit form");
+        command
+            .env("VISUAL", format!("printf '{saved}' >"))
+            .env("EDITOR", "false");
+        let ran = Ran::of(command).await;
+        assert_eq!(values(shell, "form").await, "b", "{saved}: {ran:?}");
+    }
+}
+
+async fn neighbours_of_a_prefix_are_named(shell: &Shell) {
+    shell.fill(["app/port", "app2/port"], "v").await;
+    assert_eq!(shell.try_run("kvorum cp --prefix app/ copy/").await.stderr, "");
+    let moved = shell.try_run("kvorum mv --prefix app moved").await;
+    assert!(moved.stderr.contains("also selects `app2/port`"), "{moved:?}");
 }
 
 async fn cp_and_mv_write_all_or_nothing(shell: &Shell) {
