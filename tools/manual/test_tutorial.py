@@ -11,6 +11,8 @@ from pages import CHECKOUT
 from transcript import Block, Terminal, blocks
 
 REVISION_COLUMN = re.compile(r"^\d+\t", re.MULTILINE)
+SPAN = re.compile(r"--since \d+ --until \d+")
+REVISIONS_OF_ADVICE = re.compile(SPAN.pattern + "…")
 
 
 class Demo:
@@ -47,6 +49,7 @@ class Tutorial(unittest.TestCase):
         start, *steps = blocks(CHECKOUT / "docs/tutorial.md")
         # The page says that earlier writes raise the revisions in its output.
         steps = [Block(step.language, REVISION_COLUMN.sub("…\t", step.text)) for step in steps]
+        steps = [Block(step.language, REVISIONS_OF_ADVICE.sub("…", step.text)) for step in steps]
         self.follow(start, [readme, *steps])
 
     def follow(self, start, steps):
@@ -62,6 +65,10 @@ class Tutorial(unittest.TestCase):
         for block in steps:
             if block.language == "text":
                 demo.type(block.text)
+            elif block.text.startswith("$ kvorum undo"):
+                # The reader copies the command that `history` has printed.
+                [span] = SPAN.findall(terminal.outputs[-1])
+                terminal.follow(Block(block.language, SPAN.sub(span, block.text)))
             else:
                 terminal.follow(block)
 

@@ -14,12 +14,13 @@ use kvorum_cli::moment::{self, Moment, Resolver};
 use kvorum_client::proto::etcd::RangeRequest;
 use kvorum_client::proto::mvcc::Event;
 use kvorum_client::proto::mvcc::event::EventType;
-use kvorum_client::proto::v1::ChangesRequest;
+use kvorum_client::proto::v1::{ChangesRequest, MomentRequest, moment_request};
 use kvorum_client::{Client, Code as GrpcCode, Error, ErrorKind, WatchItem, WatchOptions};
 
 use self::lines::Columns;
 use crate::commands::backup::KeyArgs;
 use crate::inspect::changes::{self, Span, Versions};
+use crate::inspect::command_line::CommandLine;
 use crate::range::{folder_hint, folder_of, prefix_words};
 use crate::record::revision;
 use crate::{ClientArgs, Output, TIMEOUT, bytes, key, run_client};
@@ -79,7 +80,7 @@ pub(crate) async fn execute(args: HistoryArgs) -> Result<(), Failure> {
 
     let client = args.client.client(TIMEOUT)?;
     let shown = args.key.to_string_lossy().into_owned();
-    let argument = args.syntax.read(args.key)?;
+    let argument = args.syntax.read(args.key.clone())?;
     let inspect = client.inspect();
     let (mut resolver, mut span) = (Resolver::new(inspect.clone()), Span::default());
     if let Some(since) = args.since {
@@ -92,7 +93,13 @@ pub(crate) async fn execute(args: HistoryArgs) -> Result<(), Failure> {
         return Err(Failure::usage("--until is before --since; swap them"));
     }
     if args.prefix {
-        return changes::print(&inspect, bytes(argument), span, args.all, args.client.json()).await;
+        let prefix = bytes(argument);
+        if let Some(newest) =
+            changes::print(&inspect, prefix.clone(), span, args.all, args.client.json()).await?
+        {
+            offer_undo(&client, &args, &prefix, newest).await;
+        }
+        return Ok(());
     }
     let read = RangeRequest {
         key: key(argument)?,
@@ -134,6 +141,7 @@ pub(crate) async fn execute(args: HistoryArgs) -> Result<(), Failure> {
     }
     out.end()?;
     if printed.0 > span.after {
+        offer_undo(&client, &args, &read.key, printed.0).await;
         return Ok(());
     }
     let why = match args.since.or(args.until) {
@@ -148,6 +156,26 @@ pub(crate) async fn execute(args: HistoryArgs) -> Result<(), Failure> {
         )),
         None => failure,
     })
+}
+
+/// Prints the `undo` for a revision, unless the revision before it is compacted, or the server is etcd, which has no `undo`.
+async fn offer_undo(client: &Client, args: &HistoryArgs, key: &[u8], revision: i64) {
+    let moment = Some(moment_request::Moment::Revision(revision - 1));
+    if !args.client.json() && client.inspect().moment(MomentRequest { moment }).await.is_ok() {
+        print_undo(args, key, revision);
+    }
+}
+
+fn print_undo(args: &HistoryArgs, key: &[u8], revision: i64) {
+    let key_file = args.from.as_ref().and(args.backup_key.backup_key_file.as_ref());
+    let command = CommandLine::new("undo", &[key])
+        .flag("--exact", !args.prefix)
+        .option("--since", Some(revision - 1))
+        .option("--until", Some(revision))
+        .option("--from", args.from.as_ref())
+        .option("--backup-key-file", key_file.map(|path| path.display()))
+        .for_client(&args.client);
+    eprintln!("to undo the last of these changes, run:\n  {command}");
 }
 
 /// The folder that the user may have meant by a key, if it has keys or had some within the history.

@@ -62,14 +62,14 @@ impl Versions {
     }
 }
 
-/// Prints the changes below a prefix, the oldest first.
+/// Prints the changes below a prefix, the oldest first. Returns the revision of the newest.
 pub async fn print(
     inspect: &Inspect,
     prefix: Bytes,
     span: Span,
     all: bool,
     is_json: bool,
-) -> Result<(), Failure> {
+) -> Result<Option<i64>, Failure> {
     let mut printer = PrefixPrinter::start(all, is_json);
     let mut request = ChangesRequest {
         prefix,
@@ -87,11 +87,11 @@ pub async fn print(
         }
         (request.revision, request.start) = (page.revision, page.next);
     };
-    printer.end(&request.prefix)?;
+    let newest = printer.end(&request.prefix)?;
     if is_restricted {
         eprintln!("{RESTRICTED}");
     }
-    Ok(())
+    Ok(newest)
 }
 
 /// Prints the changes below a prefix, page by page.
@@ -100,7 +100,7 @@ pub struct PrefixPrinter {
     is_json: bool,
     shown_max: u64,
     group: Group,
-    is_empty: bool,
+    newest: Option<i64>,
 }
 
 impl PrefixPrinter {
@@ -115,7 +115,7 @@ impl PrefixPrinter {
             out,
             is_json,
             group: Group::default(),
-            is_empty: true,
+            newest: None,
         }
     }
 
@@ -129,8 +129,8 @@ impl PrefixPrinter {
     }
 
     pub fn print(&mut self, changes: &[Version]) -> Result<(), Failure> {
-        self.is_empty &= changes.is_empty();
         for change in changes {
+            self.newest = Some(change.revision);
             match self.is_json {
                 true => self.out.json(&to_json(change))?,
                 false => self.group.print(&mut self.out, change, self.shown_max)?,
@@ -139,13 +139,14 @@ impl PrefixPrinter {
         self.out.flush()
     }
 
-    pub fn end(mut self, prefix: &[u8]) -> Result<(), Failure> {
+    /// Returns the revision of the newest change.
+    pub fn end(mut self, prefix: &[u8]) -> Result<Option<i64>, Failure> {
         self.group.end(&mut self.out)?;
         self.out.end()?;
-        if self.is_empty {
+        if self.newest.is_none() {
             eprintln!("no changes {} in that part of the history", below(prefix));
         }
-        Ok(())
+        Ok(self.newest)
     }
 }
 

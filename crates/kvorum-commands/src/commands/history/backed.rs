@@ -1,50 +1,74 @@
 //! `history --from`: the changes come from a backup, and no cluster is needed.
 
 use bytes::Bytes;
+use kvorum_backup::Archive;
 use kvorum_cli::failure::{Code, Failure};
+use kvorum_cli::scratch::Scratch;
 use kvorum_cli::{escape, progress};
 use kvorum_client::proto::current::Version;
 use kvorum_client::proto::mvcc::event::EventType;
 use kvorum_client::proto::mvcc::{Event, KeyValue};
-use kvorum_runtime::restore::{ChangeLog, ChangeQuery};
+use kvorum_options::backup::BackupMoment;
+use kvorum_runtime::restore::{Backup, ChangeLog, ChangeQuery};
 
-use super::HistoryArgs;
 use super::lines::Columns;
+use super::{HistoryArgs, print_undo};
 use crate::commands::backup::{self, failure};
 use crate::inspect::changes::PrefixPrinter;
 use crate::{Output, bytes, key};
 
 pub(super) fn print(args: &HistoryArgs, location: &str) -> Result<(), Failure> {
     let argument = args.syntax.read(args.key.clone())?;
-    match args.prefix {
-        true => print_prefix(args, location, bytes(argument)),
-        false => print_key(args, location, key(argument)?),
+    let key = if args.prefix {
+        bytes(argument)
+    } else {
+        key(argument)?
+    };
+    let archive = args.backup_key.open(location)?;
+    let scratch = Scratch::within(&std::env::temp_dir())?;
+    let newest = match args.prefix {
+        true => print_prefix(args, &archive, &scratch, &key)?,
+        false => Some(print_key(args, &archive, &scratch, &key)?),
+    };
+    if let Some(newest) = newest
+        && !args.client.json()
+        && Backup::new(&archive, BackupMoment::Revision(newest - 1)).is_ok()
+    {
+        print_undo(args, &key, newest);
     }
+    Ok(())
 }
 
-fn print_prefix(args: &HistoryArgs, location: &str, prefix: Bytes) -> Result<(), Failure> {
+/// Returns the revision of the newest change.
+fn print_prefix(
+    args: &HistoryArgs,
+    archive: &Archive,
+    scratch: &Scratch,
+    prefix: &Bytes,
+) -> Result<Option<i64>, Failure> {
     let mut printer = PrefixPrinter::start(args.all, args.client.json());
     let query = ChangeQuery {
         key: prefix.clone(),
         is_prefix: true,
         value_bytes_max: printer.value_bytes_max() as usize,
     };
-    let mut log = open(args, location, query)?;
+    let mut log = open(args, archive, scratch, query)?;
     while let Some(page) = next_page(&mut log)? {
         printer.print(&page)?;
     }
-    printer.end(&prefix)?;
+    let newest = printer.end(prefix)?;
     print_coverage(&log);
-    Ok(())
+    Ok(newest)
 }
 
-fn print_key(args: &HistoryArgs, location: &str, key: Bytes) -> Result<(), Failure> {
+/// Returns the revision of the newest change.
+fn print_key(args: &HistoryArgs, archive: &Archive, scratch: &Scratch, key: &Bytes) -> Result<i64, Failure> {
     let query = ChangeQuery {
         key: key.clone(),
         is_prefix: false,
         value_bytes_max: usize::MAX,
     };
-    let mut log = open(args, location, query)?;
+    let mut log = open(args, archive, scratch, query)?;
 
     let mut out = Output::start();
     let columns = Columns {
@@ -52,10 +76,10 @@ fn print_key(args: &HistoryArgs, location: &str, key: Bytes) -> Result<(), Failu
         has_time: args.times,
         has_author: args.authors || out.is_terminal(),
     };
-    let mut is_empty = true;
+    let mut newest = None;
     while let Some(page) = next_page(&mut log)? {
-        is_empty = false;
         for version in &page {
+            newest = Some(version.revision);
             columns.print(&mut out, &event_of(version), Some(version))?;
         }
         out.flush()?;
@@ -63,25 +87,26 @@ fn print_key(args: &HistoryArgs, location: &str, key: Bytes) -> Result<(), Failu
     out.end()?;
     print_coverage(&log);
 
-    if is_empty {
+    newest.ok_or_else(|| {
         let missing = format!(
             "key `{}` has no changes in that part of the backup",
-            escape::key(&key)
+            escape::key(key)
         );
-        return Err(
-            Failure::new(Code::NotFound, missing).advise("check the key, or add --prefix for a folder")
-        );
-    }
-    Ok(())
+        Failure::new(Code::NotFound, missing).advise("check the key, or add --prefix for a folder")
+    })
 }
 
-fn open(args: &HistoryArgs, location: &str, query: ChangeQuery) -> Result<ChangeLog, Failure> {
-    let archive = args.backup_key.open(location)?;
+fn open(
+    args: &HistoryArgs,
+    archive: &Archive,
+    scratch: &Scratch,
+    query: ChangeQuery,
+) -> Result<ChangeLog, Failure> {
     // This comes first, so that an unreadable backup gets no advice about --since.
-    let until = backup::find(&archive, args.until)?;
+    let until = backup::find(archive, args.until)?;
     let since = args
         .since
-        .map(|since| backup::find(&archive, Some(since)))
+        .map(|since| backup::find(archive, Some(since)))
         .transpose();
     let since = since.map_err(|failure| {
         failure
@@ -89,8 +114,7 @@ fn open(args: &HistoryArgs, location: &str, query: ChangeQuery) -> Result<Change
             .advise("leave out --since to read as far back as the backup reaches")
     })?;
 
-    let scratch = std::env::temp_dir();
-    progress::shown(|progress| ChangeLog::open(query, since.as_ref(), &until, &scratch, progress))
+    progress::shown(|progress| ChangeLog::open(query, since.as_ref(), &until, scratch.path(), progress))
         .map_err(failure)
 }
 

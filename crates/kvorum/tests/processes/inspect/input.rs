@@ -11,6 +11,9 @@ async fn nothing_is_hidden_dropped_or_misread() {
     late_changes_of_a_value_are_shown(&shell).await;
     doubtful_input_gets_a_warning(&shell).await;
     large_deletion_prints_its_undo(&shell).await;
+    history_prints_its_undo(&shell).await;
+    leases_are_not_lost_in_silence(&shell).await;
+    records_without_values_get_a_warning(&shell).await;
     data_is_not_taken_as_a_password(&shell, 2).await;
 
     // This turns authentication on.
@@ -65,6 +68,62 @@ async fn large_deletion_prints_its_undo(shell: &Shell) {
         let deleted = shell.try_run(&format!("kvorum del {range}")).await;
         shell.run(&format!("{} --yes", suggested(&deleted.stderr))).await;
         assert_eq!(shell.run("kvorum get --prefix z/ --count").await, "100\n");
+    }
+}
+
+async fn history_prints_its_undo(shell: &Shell) {
+    shell.fill(["h/a", "h/ab"], "good").await;
+    let mistake = shell.fill(["h/a", "h/ab"], "bad").await;
+    let value = async |key: &'static str| shell.client.get(key).await.unwrap().unwrap().value;
+    for (selection, neighbour) in [
+        ("h/a".to_owned(), "bad"),
+        (format!("--prefix h/ab --until {mistake}"), "good"),
+    ] {
+        let history = shell.try_run(&format!("kvorum history {selection}")).await;
+        shell.run(&format!("{} --yes", suggested(&history.stderr))).await;
+        assert_eq!([value("h/a").await, value("h/ab").await], ["good", neighbour]);
+    }
+}
+
+async fn leases_are_not_lost_in_silence(shell: &Shell) {
+    shell.fill(["e/port"], "v").await;
+    shell.run("kvorum put e/lock v --ttl 1h").await;
+    let permanent = shell.run("kvorum export --prefix e/ --skip-leased").await;
+    assert_eq!(permanent, "{\"key\":\"e/port\",\"value\":\"v\"}\n");
+    let exported = shell.try_run("kvorum export --prefix e/").await;
+    assert!(exported.stderr.contains("1 key with a lease"), "{exported:?}");
+
+    let response = shell.run("kvorum get --prefix e/ -o json").await;
+    for (flag, input, words, keeps_lease) in [
+        (
+            "--dry-run",
+            &exported.stdout,
+            "overwrites 1 key with a lease",
+            true,
+        ),
+        ("--skip-leased", &exported.stdout, "imported 1 record", true),
+        ("", &exported.stdout, "overwrites 1 key with a lease", false),
+        (
+            "--include-leased",
+            &response,
+            "warning: the file has 1 key",
+            false,
+        ),
+    ] {
+        let ran = with_input(shell, &format!("import - {flag}"), input).await;
+        assert!(ran.stderr.contains(words), "{flag}: {ran:?}");
+        let lock = shell.client.get("e/lock").await.unwrap().unwrap();
+        assert_eq!(lock.lease != 0, keeps_lease, "{flag}");
+    }
+}
+
+async fn records_without_values_get_a_warning(shell: &Shell) {
+    shell.fill(["a"], "v").await;
+    let keys_only = r#"{"header":{},"kvs":[{"key":"YQ=="}]}"#;
+    // The last import finds the value empty already.
+    for (flag, warns) in [("--dry-run", true), ("", true), ("", false)] {
+        let ran = with_input(shell, &format!("import - {flag}"), keys_only).await;
+        assert_eq!(ran.stderr.contains("`a` has no value"), warns, "{ran:?}");
     }
 }
 
