@@ -6,7 +6,7 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 use std::sync::LazyLock;
 
-use clap::error::ErrorKind;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{CommandFactory, FromArgMatches, Parser};
 use kvorum_cli::failure::{self, Code, Failure};
 use kvorum_commands::commands::context;
@@ -106,7 +106,7 @@ pub fn parse(args: Vec<OsString>) -> Result<Command, ExitCode> {
     }
     let error = match parsed.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => return Ok(cli.command),
-        Err(error) => secrets::conceal(error, &args),
+        Err(error) => secrets::conceal(suggest_deletion(error, &args), &args),
     };
     match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => Err(match failure::printed(error.print()) {
@@ -119,6 +119,27 @@ pub fn parse(args: Vec<OsString>) -> Result<Command, ExitCode> {
         }
         _ => Err(Failure::usage(one_line(&error.render().to_string(), &args)).report()),
     }
+}
+
+/// clap suggests names with a similar spelling, such as `promote` for `rm`. A word for deleting gets the command that deletes.
+fn suggest_deletion(mut error: clap::Error, args: &[OsString]) -> clap::Error {
+    const SYNONYMS: [&str; 4] = ["del", "delete", "remove", "rm"];
+    let typed = error.get(ContextKind::InvalidSubcommand).map(ToString::to_string);
+    if !typed.is_some_and(|typed| SYNONYMS.contains(&typed.as_str())) {
+        return error;
+    }
+    let program = Cli::command();
+    let group = args
+        .get(1)
+        .and_then(|name| program.find_subcommand(name))
+        .unwrap_or(&program);
+    if let Some(meant) = SYNONYMS.iter().find_map(|name| group.find_subcommand(name)) {
+        error.insert(
+            ContextKind::SuggestedSubcommand,
+            ContextValue::String(meant.get_name().to_owned()),
+        );
+    }
+    error
 }
 
 /// The command in a command line, such as `kvorum member add`, for a hint to its help.
@@ -215,7 +236,7 @@ mod tests {
     fn check(args: &[&str], expected: &str) {
         let words: Vec<OsString> = args.iter().map(OsString::from).collect();
         let error = Cli::try_parse_from(args).err();
-        let error = error.map(|e| one_line(&e.render().to_string(), &words));
+        let error = error.map(|e| one_line(&suggest_deletion(e, &words).render().to_string(), &words));
         let error = error.unwrap_or_else(|| panic!("{args:?} was taken"));
         assert!(error.contains(expected), "{error}");
         assert!(!error.contains('\n'), "{error}");
@@ -237,6 +258,13 @@ mod tests {
             let text = secrets::conceal(error, &args).render().to_string();
             assert!(text.contains("***") && !text.contains("hunter2"), "{text}");
         }
+    }
+
+    #[test]
+    fn words_for_deleting_suggest_the_command_that_deletes() {
+        check(&["kvorum", "rm", "k"], "exists: 'del';");
+        check(&["kvorum", "remove", "k"], "exists: 'del';");
+        check(&["kvorum", "member", "rm", "a"], "exists: 'remove';");
     }
 
     #[test]
