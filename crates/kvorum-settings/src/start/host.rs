@@ -1,6 +1,10 @@
 //! The host names of this machine. A member started with raft-kv-store's flags advertises one of these names by
 //! default.
 
+use std::net::{IpAddr, UdpSocket};
+
+use kvorum_options::Address;
+
 /// The host names of a machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Host {
@@ -36,6 +40,16 @@ impl Host {
             full: full.filter(|_| !name.is_empty()).map(str::to_owned),
             name,
         }
+    }
+
+    /// Whether an address is on this machine, as far as that is known without a name server.
+    pub(super) fn has(&self, address: &Address) -> bool {
+        let mut names = [&self.name].into_iter().chain(&self.full);
+        // Only the addresses of this machine's interfaces can be bound.
+        let is_own = |ip: IpAddr| UdpSocket::bind((ip, 0)).is_ok();
+        address.is_loopback()
+            || names.any(|name| name.eq_ignore_ascii_case(&address.host))
+            || address.host.parse().is_ok_and(is_own)
     }
 
     /// The domain of the full name.

@@ -42,7 +42,7 @@ pub struct StoreFlags {
     /// host name
     #[arg(long, hide_short_help = true, value_name = "MEMBERS")]
     peers: Option<String>,
-    /// Additional port for metrics [default: 9091, if it is free]
+    /// Additional port for metrics [default: 9091, if it is free and no peer is on this machine]
     #[arg(long, hide_short_help = true, value_parser = clap::value_parser!(u16).range(1..))]
     metrics_port: Option<u16>,
 }
@@ -74,7 +74,6 @@ pub fn translate(flags: &StoreFlags, native: &Flags, host: &Host) -> Result<Tran
     translation.default_of(FAMILY, "listen-peer", every_interface(PORT));
     let listen = |port, http| format!("{},{}", every_interface(port), every_interface(http));
     translation.default_of(FAMILY, "listen-client", listen(PORT, HTTP_PORT));
-    translation.default_of(FAMILY, "listen-client-optional", every_interface(METRICS_PORT));
     translation.default_of(FAMILY, "allow-plaintext", "true");
 
     let id = flags.id.as_deref().unwrap_or(ID);
@@ -111,16 +110,19 @@ pub fn translate(flags: &StoreFlags, native: &Flags, host: &Host) -> Result<Tran
         let all: Vec<String> = all.into_iter().flatten().collect();
         translation.flag(flag, "listen-client", all.join(","));
     }
+    let peers = read_peers(flags.peers.as_deref().unwrap_or_default(), id, port)?;
     if flags.metrics_port.is_some() {
         translation.flag("metrics-port", "listen-client-optional", "");
+    } else if let Some(neighbour) = peers.on_this_machine(port, host) {
+        // The list does not name the HTTP port of that member, which cannot start without it.
+        translation.notes.push(format!(
+            "the member at {neighbour} is on this machine and may need port {METRICS_PORT}, so this member opens no \
+             additional port for metrics; they are on port {http}, or set --metrics-port"
+        ));
+    } else {
+        translation.default_of(FAMILY, "listen-client-optional", every_interface(METRICS_PORT));
     }
-    cluster(
-        &mut translation,
-        flags.peers.as_deref().unwrap_or_default(),
-        id,
-        port,
-        host,
-    )?;
+    cluster(&mut translation, peers, id, port, host);
     Ok(translation)
 }
 
@@ -157,18 +159,12 @@ fn directory(translation: &mut Translation, flags: &StoreFlags, native: &Flags, 
     }
 }
 
-fn cluster(
-    translation: &mut Translation,
-    peers: &str,
-    id: &str,
-    port: u16,
-    host: &Host,
-) -> Result<(), Failure> {
-    let Peers { own, others, unnamed } = read_peers(peers, id, port)?;
+fn cluster(translation: &mut Translation, peers: Peers, id: &str, port: u16, host: &Host) {
+    let Peers { own, others, unnamed } = peers;
     let own = own.unwrap_or_else(|| own_address(&others, &unnamed, id, port, host));
     if others.is_empty() && unnamed.is_empty() {
         translation.default_of("this machine's name", "advertise-peer", own.to_string());
-        return Ok(());
+        return;
     }
     let mut all = vec![InitialMember {
         name: id.to_owned(),
@@ -184,7 +180,6 @@ fn cluster(
     if let Some(domain) = host.domain() {
         translation.default_of("this machine's name", "peer-domain", domain);
     }
-    Ok(())
 }
 
 /// The parsed value of `--peers`.
@@ -196,6 +191,19 @@ struct Peers {
     others: Vec<InitialMember>,
     /// The members listed with an address only.
     unnamed: Vec<Address>,
+}
+
+impl Peers {
+    /// Another member on this machine. It cannot have this member's `port`, which is bound on all interfaces.
+    fn on_this_machine(&self, port: u16, host: &Host) -> Option<&Address> {
+        let has_own_host = |address: &Address| self.own.as_ref().is_some_and(|own| own.host == address.host);
+        let mut addresses = self
+            .others
+            .iter()
+            .map(|member| &member.address)
+            .chain(&self.unnamed);
+        addresses.find(|address| address.port != port && (has_own_host(address) || host.has(address)))
+    }
 }
 
 fn read_peers(list: &str, id: &str, port: u16) -> Result<Peers, Failure> {
@@ -367,6 +375,20 @@ mod tests {
             &[("initial-cluster", ""), ("advertise-peer", "f00d:8080")],
         );
         check("", &Host::default(), &[("advertise-peer", "kv-0:8080")]);
+    }
+
+    #[test]
+    fn default_metrics_port_gives_way_to_a_member_on_this_machine() {
+        for (peers, listens) in [
+            ("a=127.0.0.1:8081", ""),
+            ("far:8080,localhost:8081", ""),
+            ("a=kv-0:8081", ""),
+            ("kv-0=alias:8080,a=alias:8081", ""),
+            ("kv-0,kv-1,kv-2", "*:9091"),
+            ("kv-0:8080,far:8081", "*:9091"),
+        ] {
+            check(peers, &pod(), &[("listen-client-optional", listens)]);
+        }
     }
 
     #[test]
