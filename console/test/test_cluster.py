@@ -161,6 +161,17 @@ def test_overview_shows_the_age_of_the_backup(blank, tmp_path):
         blank.driver.get("about:blank")
 
 
+def test_emptied_store_offers_its_history(blank, tmp_path):
+    with Store(KVORUM, str(tmp_path), 1) as store:
+        store.put({"app/port": "80"})
+        store.delete("app/")
+        blank.open(store.url(), "#/keys")
+        blank.sees("Were they deleted?")
+        blank.click("Changes")
+        blank.sees("app/port")
+        blank.driver.get("about:blank")
+
+
 def test_demo_buttons_disturb_members_and_load_data(blank):
     with served("demo", "--no-prompt", "--base-port", str(free_ports(1)[0] + 300)) as url:
         blank.open(url, "#/keys")

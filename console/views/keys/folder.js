@@ -48,13 +48,17 @@ function buttons(path) {
   return loaded(source, (isPermitted) => isPermitted && bar);
 }
 
-/** @param {string} path */
-const nothingIn = (path) =>
-  path
+/**
+ * @param {string} path
+ * @param {number} revision of the store, which is 1 until the first key is written
+ */
+const nothingIn = (path, revision) =>
+  path || revision > 1
     ? empty(
         "folder",
         "No keys here",
-        html`Were they deleted? <a href=${link("keys", { path, tab: "changes" })}>Changes</a> can bring them back.`,
+        html`<p>Were they deleted? <a href=${link("keys", { path, tab: "changes" })}>Changes</a> can bring them back.
+          </p>${!path && sampleButton()}`,
       )
     : empty(
         "key",
@@ -71,7 +75,7 @@ function Contents({ path, params: { start = "" } }) {
   };
   return loaded(
     { id: [path, start], what: "these keys", every: 2, load },
-    ({ prefix, children, keys, next, is_restricted, is_partial, areSizesPartial }) => {
+    ({ prefix, revision, children, keys, next, is_restricted, is_partial, areSizesPartial }) => {
       const largest = Math.max(...children.map(({ bytes }) => bytes || 0));
       const rows = children.map((child) => [
         html`${keyLink(child.path, child.is_folder, path)} ${child.lease && badge("", "lease")}`,
@@ -87,7 +91,9 @@ function Contents({ path, params: { start = "" } }) {
       return html`
       ${is_restricted && notice("info", "You see only the keys that your roles allow.")}
       ${isLock && lockQueue(prefix)}
-      ${rows.length || next ? table("Contents", ["Name", "#Keys", "#Size", "#Revision"], rows) : nothingIn(path)}
+      ${rows.length || next
+        ? table("Contents", ["Name", "#Keys", "#Size", "#Revision"], rows)
+        : nothingIn(path, revision)}
       <div class="bar">
         ${!start && keys > 0 && html`<span class="note">${is_partial && "At least "}${plural(keys, "key")} in all
           </span>`}
