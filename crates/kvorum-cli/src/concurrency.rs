@@ -2,22 +2,20 @@
 //!
 //! The lock or leadership is tied to a lease, which is renewed three times per TTL and revoked on exit. If this process
 //! is killed, the lease expires. If renewals fail for a whole TTL, or the key is deleted, the lock or leadership is lost
-//! and this process exits with an error. `lock` stops its child command first.
+//! and this process exits with an error. `lock` stops its [job](crate::job) first.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 use std::process::ExitStatus;
 use std::time::Duration;
 
 use kvorum_client::{Client, Error, ErrorKind};
-use rustix::process::Signal;
-use tokio::process::Command;
 use tokio::signal::unix::{Signal as SignalStream, SignalKind, signal};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::args::TIMEOUT;
-use crate::child::Child;
 use crate::failure::{self, Failure};
+use crate::job::{self, Program, Rules, Supervisor};
 
 /// Pause between attempts to revoke a lease.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -27,16 +25,21 @@ pub struct Lease {
     client: Client,
     /// The ID that the server gave the lease.
     pub id: i64,
+    ttl: Duration,
     renewed: kvorum_client::Lease,
 }
 
 impl Lease {
     /// Grants a lease that renews itself.
     pub async fn grant(client: &Client, ttl_s: i64) -> Result<Lease, Error> {
-        let renewed = client.lease(Duration::from_secs(ttl_s.unsigned_abs())).await?;
+        // The holder of a lease may run for months as the first process of a container.
+        job::reap_orphans();
+        let ttl = Duration::from_secs(ttl_s.unsigned_abs());
+        let renewed = client.lease(ttl).await?;
         Ok(Lease {
             client: client.clone(),
             id: renewed.id(),
+            ttl,
             renewed,
         })
     }
@@ -64,6 +67,36 @@ impl Lease {
                 Ok(()) => "its key was deleted".to_owned(),
                 Err(error) => format!("its key cannot be read: {error}"),
             },
+        }
+    }
+
+    /// Runs a job while the lock is held, and stops it when `loss` completes. After that, the lock may be released.
+    pub async fn run_job(
+        &self,
+        program: Program,
+        stop_timeout: Option<Duration>,
+        loss: impl Future<Output = String>,
+        mut interruption: Interruption,
+    ) -> Result<ExitStatus, Failure> {
+        let mut supervisor = Supervisor::new(Rules {
+            stop_timeout,
+            lock_ttl: Some(self.ttl),
+        })?;
+        // The supervisor has missed a signal that arrived together with the lock.
+        if timeout(Duration::from_millis(1), interruption.wait())
+            .await
+            .is_ok()
+        {
+            return Err(Failure::error("interrupted before the command was started"));
+        }
+
+        let job = supervisor.start(program).await?;
+        let ended = supervisor.wait(job, loss).await?;
+        match ended.stopped_for {
+            None => Ok(ended.status),
+            Some(reason) => Err(Failure::error(format!(
+                "lock lost: {reason}; the command was stopped"
+            ))),
         }
     }
 
@@ -123,42 +156,21 @@ impl Interruption {
 }
 
 /// The command to run under a lock. Its environment has the lock's key and revision.
-pub fn command(words: &[OsString], key: &[u8], revision: i64) -> Command {
-    let mut command = Command::new(&words[0]);
-    let (key, revision) = (std::ffi::OsStr::from_bytes(key), revision.to_string());
-    command.args(&words[1..]);
+pub fn program(words: &[OsString], key: &[u8], revision: i64) -> Program {
+    let key = OsStr::from_bytes(key);
+    let revision = OsString::from(revision.to_string());
     // The `ETCD_` variables are for compatibility with etcdctl.
-    for (prefix, of_revision) in [("KVORUM", "REVISION"), ("ETCD", "REV")] {
-        command.env(format!("{prefix}_LOCK_KEY"), key);
-        command.env(format!("{prefix}_LOCK_{of_revision}"), &revision);
+    let variables = [
+        ("KVORUM_LOCK_KEY", key),
+        ("KVORUM_LOCK_REVISION", revision.as_os_str()),
+        ("ETCD_LOCK_KEY", key),
+        ("ETCD_LOCK_REV", revision.as_os_str()),
+    ];
+    Program {
+        words: words.to_vec(),
+        variables: variables
+            .map(|(name, value)| (name.to_owned(), Some(value.to_owned())))
+            .into(),
+        has_input: true,
     }
-    command
-}
-
-/// Runs a command while the lock is held. Stops the command if this process is interrupted or the lock is lost.
-pub async fn run(
-    loss: impl Future<Output = String>,
-    mut interruption: Interruption,
-    command: Command,
-) -> Result<ExitStatus, Failure> {
-    let mut child = Child::start(command)?;
-    let ended = async {
-        tokio::select! {
-            status = child.wait() => return status,
-            () = interruption.wait() => {}
-        }
-        // This process was interrupted, so stop the child. Ctrl-C reaches both processes, but a signal from `kill`
-        // reaches only this one.
-        child.signal(Signal::TERM);
-        child.wait().await
-    };
-    let reason = tokio::select! {
-        biased;
-        ended = ended => return ended,
-        reason = loss => reason,
-    };
-    child.stop().await;
-    Err(Failure::error(format!(
-        "lock lost: {reason}; the command was stopped"
-    )))
 }

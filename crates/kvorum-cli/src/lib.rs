@@ -16,6 +16,7 @@ pub mod context;
 pub mod escape;
 pub mod failure;
 pub mod help;
+pub mod job;
 pub mod moment;
 pub mod new_file;
 pub mod outage;

@@ -5,19 +5,24 @@ use kvorum_cli::text::counted;
 
 /// Warns if some of the `keys`, which `prefix` has selected, are outside the folder of that name.
 pub(crate) fn warn<'a>(prefix: &[u8], keys: impl IntoIterator<Item = &'a [u8]>) {
+    if let Some(warning) = warning(prefix, keys) {
+        eprintln!("warning: {warning}");
+    }
+}
+
+/// The text that [`warn`] prints.
+pub(crate) fn warning<'a>(prefix: &[u8], keys: impl IntoIterator<Item = &'a [u8]>) -> Option<String> {
     let mut neighbours = keys.into_iter().filter(|key| is_neighbour(prefix, key));
-    let Some(first) = neighbours.next() else {
-        return;
-    };
+    let first = neighbours.next()?;
     let others = match neighbours.count() as u64 {
         0 => String::new(),
         count => format!(" and {}", counted(count, "other key")),
     };
     let [prefix, first] = [prefix, first].map(escape::key);
-    eprintln!(
-        "warning: the prefix `{prefix}` does not end with a slash, so it also selects `{first}`{others}; \
+    Some(format!(
+        "the prefix `{prefix}` does not end with a slash, so it also selects `{first}`{others}; \
          `{prefix}/` selects only the folder"
-    );
+    ))
 }
 
 fn is_neighbour(prefix: &[u8], key: &[u8]) -> bool {

@@ -4,7 +4,7 @@
 
 use std::ffi::OsString;
 use std::os::unix::process::ExitStatusExt;
-use std::process::{ExitStatus, Stdio};
+use std::process::ExitStatus;
 
 use bytes::Bytes;
 use clap::ArgMatches;
@@ -45,9 +45,9 @@ pub async fn lock(global: &Global, matches: &ArgMatches) -> Result<(), Failed> {
                 _ = loss => Err(Failed::error(EXPIRED)),
             };
         }
-        let mut command = concurrency::command(command, &held.key, revision);
-        command.stdin(Stdio::null());
-        match concurrency::run(loss, interruption, command).await? {
+        let mut program = concurrency::program(command, &held.key, revision);
+        program.has_input = false;
+        match lease.run_job(program, None, loss, interruption).await? {
             status if status.success() => Ok(()),
             status => Err(ended(status)),
         }

@@ -28,6 +28,9 @@ use kvorum_cli::failure::Failure;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
+    if let Some(code) = kvorum_cli::job::keeper::intercept() {
+        return code;
+    }
     kvorum_cli::advice::set_definition(cli::definition);
     let command = match cli::parse(std::env::args_os().collect()) {
         Ok(command) => command,

@@ -1,13 +1,15 @@
 //! `lock`: acquires a lock, and can run a command while it holds it. [`concurrency`] says when the lock is lost.
 
 use std::ffi::OsString;
+use std::time::Duration;
 
 use clap::Args;
 use kvorum_cli::child::passed_on;
 use kvorum_cli::concurrency::{self, Interruption, Lease};
 use kvorum_cli::failure::{Code, Failure};
 use kvorum_cli::help::example;
-use kvorum_cli::units::parse_seconds;
+use kvorum_cli::job::STOP_TIMEOUT_HELP;
+use kvorum_cli::units::{parse_duration, parse_seconds};
 use serde_json::json;
 
 use crate::acquire::{AcquireTimeout, Goal};
@@ -32,6 +34,8 @@ pub struct LockArgs {
     /// Time to live of the lock's lease; if the lease is not renewed in this time, the lock is lost
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = |text: &str| parse_seconds(text, 1..=86_400))]
     ttl: i64,
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, requires = "command", help = STOP_TIMEOUT_HELP)]
+    stop_timeout: Option<Duration>,
     #[command(flatten)]
     pub client: ClientArgs,
 }
@@ -71,8 +75,10 @@ pub(crate) async fn execute(args: LockArgs) -> Result<(), Failure> {
             match args.command.is_empty() {
                 true => hold(&lease, interruption, &held.key, revision, json).await,
                 false => {
-                    let command = concurrency::command(&args.command, &held.key, revision);
-                    concurrency::run(lease.loss(&held.key, revision), interruption, command)
+                    let program = concurrency::program(&args.command, &held.key, revision);
+                    let loss = lease.loss(&held.key, revision);
+                    lease
+                        .run_job(program, args.stop_timeout, loss, interruption)
                         .await
                         .and_then(passed_on)
                 }

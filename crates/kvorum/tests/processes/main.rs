@@ -32,6 +32,8 @@ mod history;
 mod http;
 mod import;
 mod inspect;
+#[cfg(target_os = "linux")]
+mod jobs;
 mod joining;
 mod journey;
 mod kill_cycles;

@@ -13,6 +13,10 @@ use kvorum_cli::escape;
 use kvorum_cli::failure::{Code, Failure};
 use kvorum_client::KeyValue;
 
+use crate::neighbours;
+
+const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
+
 /// Linux's limit for `NAME=VALUE` and its final zero byte (`MAX_ARG_STRLEN` with pages of 4 KiB).
 const VARIABLE_BYTES_MAX: usize = 128 << 10;
 
@@ -35,54 +39,31 @@ const PROTECTED: &[&str] = &[
 pub(super) type Variables = BTreeMap<String, Bytes>;
 
 /// What the keys of one revision add to the inherited variables.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Environment {
     pub(super) variables: Variables,
-    /// One line for each key that is ignored.
     pub(super) warnings: BTreeSet<String>,
 }
 
-/// The rules by which keys become variables.
-pub(super) struct Mapping {
+/// The keys of one prefix.
+pub(super) struct Layer {
     pub(super) prefix: Bytes,
-    pub(super) inherited: BTreeMap<OsString, OsString>,
-    pub(super) may_overwrite: bool,
-    pub(super) allowed: Vec<String>,
+    pub(super) records: Vec<KeyValue>,
 }
 
-impl Mapping {
-    /// # Errors
-    /// There are no records, two of them have the same name, or no variable can hold a value.
-    pub(super) fn environment<'a>(
-        &self,
-        records: impl IntoIterator<Item = &'a KeyValue>,
-    ) -> Result<Environment, Failure> {
-        let mut environment = Environment::default();
-        let mut keys_by_name = BTreeMap::new();
-        for record in records {
-            let key = escape::key(&record.key);
+impl Layer {
+    fn records_by_name(&self) -> Result<BTreeMap<String, &KeyValue>, Failure> {
+        let mut records = BTreeMap::new();
+        for record in &self.records {
             let name = self.name(&record.key);
-            if let Some(other) = keys_by_name.insert(name.clone(), key.clone()) {
+            if let Some(other) = records.insert(name.clone(), record) {
+                let [other, key] = [other, record].map(|record| escape::key(&record.key));
                 return Err(Failure::error(format!(
                     "the keys `{other}` and `{key}` both map to the variable {name}; rename one of them"
                 )));
             }
-
-            if let Some(reason) = self.reason_to_ignore(&name, &record.value) {
-                environment
-                    .warnings
-                    .insert(format!("key `{key}` is ignored: {reason}"));
-                continue;
-            }
-            check_value(&name, record)?;
-            environment.variables.insert(name, record.value.clone());
         }
-
-        if keys_by_name.is_empty() {
-            let message = format!("no key has the prefix `{}`", escape::key(&self.prefix));
-            return Err(Failure::new(Code::NotFound, message).advise("check --prefix, or write the keys"));
-        }
-        Ok(environment)
+        Ok(records)
     }
 
     fn name(&self, key: &[u8]) -> String {
@@ -93,6 +74,62 @@ impl Mapping {
             false => '_',
         };
         rest.iter().map(character).collect()
+    }
+
+    fn warning(&self) -> Option<String> {
+        match self.records.is_empty() {
+            true => Some(format!("no key has the prefix `{}`", escape::key(&self.prefix))),
+            false => neighbours::warning(&self.prefix, self.records.iter().map(|record| &record.key[..])),
+        }
+    }
+}
+
+/// The rules by which keys become variables.
+pub(super) struct Mapping {
+    pub(super) prefixes: Vec<Bytes>,
+    pub(super) trims: bool,
+    pub(super) inherited: BTreeMap<OsString, OsString>,
+    pub(super) may_overwrite: bool,
+    pub(super) allowed: Vec<String>,
+}
+
+impl Mapping {
+    /// Later layers replace the variables of earlier ones.
+    ///
+    /// # Errors
+    /// There are no records, two in one layer have the same name, or no variable can hold a value.
+    pub(super) fn environment(&self, layers: &[Layer]) -> Result<Environment, Failure> {
+        let mut records = BTreeMap::new();
+        let mut warnings = BTreeSet::new();
+        for layer in layers {
+            records.extend(layer.records_by_name()?);
+            warnings.extend(layer.warning());
+        }
+        if records.is_empty() {
+            let message = Vec::from_iter(warnings).join(", and ");
+            return Err(Failure::new(Code::NotFound, message).advise("check --prefix, or write the keys"));
+        }
+
+        let mut variables = Variables::new();
+        for (name, record) in records {
+            let key = escape::key(&record.key);
+            let value = match self.trims {
+                true => trimmed(&record.value),
+                false => &record.value[..],
+            };
+            if let Some(reason) = self.reason_to_ignore(&name, value) {
+                warnings.insert(format!("key `{key}` is ignored: {reason}"));
+                continue;
+            }
+            check_value(&name, &key, value)?;
+            if let Some(mark) = editor_mark(value) {
+                warnings.insert(format!(
+                    "the value of `{key}` has {mark}; to drop that from {name}, add --trim"
+                ));
+            }
+            variables.insert(name, record.value.slice_ref(value));
+        }
+        Ok(Environment { variables, warnings })
     }
 
     fn reason_to_ignore(&self, name: &str, value: &[u8]) -> Option<String> {
@@ -125,17 +162,41 @@ fn is_protected(name: &str) -> bool {
     })
 }
 
-fn check_value(name: &str, record: &KeyValue) -> Result<(), Failure> {
-    let reason = if record.value.contains(&0) {
-        "its value has a zero byte"
-    } else if name.len() + record.value.len() + "=\0".len() > VARIABLE_BYTES_MAX {
+/// The value without what editors add. Text of several lines, such as a private key, may need its final line end.
+fn trimmed(mut value: &[u8]) -> &[u8] {
+    while let Some(rest) = value.strip_prefix(BYTE_ORDER_MARK) {
+        value = rest;
+    }
+    let is_line_end = |byte: &u8| matches!(byte, b'\r' | b'\n');
+    match value.iter().position(is_line_end) {
+        Some(end) if value[end..].iter().all(is_line_end) => &value[..end],
+        _ => value,
+    }
+}
+
+/// Names what [`trimmed`] would drop.
+fn editor_mark(value: &[u8]) -> Option<&'static str> {
+    if value.starts_with(BYTE_ORDER_MARK) {
+        return Some("a byte order mark");
+    }
+    (trimmed(value) != value).then_some("a final line end")
+}
+
+fn check_value(name: &str, key: &str, value: &[u8]) -> Result<(), Failure> {
+    let reason = if value.contains(&0) {
+        match value {
+            [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => {
+                "its value is UTF-16 instead of UTF-8, and has a zero byte"
+            }
+            _ => "its value has a zero byte",
+        }
+    } else if name.len() + value.len() + "=\0".len() > VARIABLE_BYTES_MAX {
         "name and value exceed 128KiB"
     } else {
         return Ok(());
     };
     Err(Failure::error(format!(
-        "key `{}` cannot be an environment variable: {reason}; change it, or move it out of the prefix",
-        escape::key(&record.key)
+        "key `{key}` cannot be an environment variable: {reason}; change it, or move it out of the prefix"
     )))
 }
 
@@ -145,27 +206,80 @@ mod tests {
 
     fn mapping() -> Mapping {
         Mapping {
-            prefix: "app/".into(),
+            prefixes: Vec::new(),
+            trims: false,
             inherited: BTreeMap::from([("PORT".into(), "80".into())]),
             may_overwrite: false,
             allowed: Vec::new(),
         }
     }
 
-    /// The names of the variables that these keys set, or the error.
-    fn outcome(mapping: &Mapping, keys: &[&str], value: &str) -> String {
+    fn layer(prefix: &'static str, keys: &[&str], value: &[u8]) -> Layer {
         let record = |key: &&str| KeyValue {
-            key: format!("app/{key}").into(),
-            value: value.to_owned().into(),
+            key: format!("{prefix}{key}").into(),
+            value: value.to_vec().into(),
             ..Default::default()
         };
-        let records: Vec<KeyValue> = keys.iter().map(record).collect();
-        match mapping.environment(&records) {
+        Layer {
+            prefix: prefix.into(),
+            records: keys.iter().map(record).collect(),
+        }
+    }
+
+    /// The names of the variables that these keys set, or the error.
+    fn outcome(mapping: &Mapping, keys: &[&str], value: impl AsRef<[u8]>) -> String {
+        match mapping.environment(&[layer("app/", keys, value.as_ref())]) {
             Ok(Environment { variables, warnings }) => {
                 assert_eq!(variables.len() + warnings.len(), keys.len());
                 variables.into_keys().collect::<Vec<_>>().join(" ")
             }
             Err(failure) => failure.to_string(),
+        }
+    }
+
+    #[test]
+    fn last_prefix_wins_and_suspicious_prefixes_cause_warnings() {
+        let layers = [
+            layer("z/", &["a", "b"], b"1"),
+            layer("app", &["/b", "le"], b"2"),
+            layer("host/", &[], b""),
+        ];
+        let Environment { variables, warnings } = mapping().environment(&layers).unwrap();
+        assert_eq!(Vec::from_iter(variables.into_values()), ["1", "2", "2"]);
+        let warnings = Vec::from_iter(warnings);
+        assert!(
+            warnings[0].contains("`host/`") && warnings[1].contains("`apple`"),
+            "{warnings:?}"
+        );
+    }
+
+    #[test]
+    fn marks_of_editors_are_either_dropped_or_named() {
+        for (stored, bare) in [
+            ("v\n", "v"),
+            ("v\r", "v"),
+            ("\u{feff}v", "v"),
+            ("\u{feff}v\r\n\r\n", "v"),
+            ("\n", ""),
+            (" v ", " v "),
+            ("a\nb\n", "a\nb\n"),
+            ("\u{feff}a\nb\n", "a\nb\n"),
+        ] {
+            let layers = [layer("app/", &["a"], stored.as_bytes())];
+            let kept = mapping().environment(&layers).unwrap();
+            assert_eq!(kept.variables["A"], stored);
+            assert_eq!(
+                kept.warnings.iter().any(|text| text.contains("--trim")),
+                stored != bare
+            );
+
+            let trimming = Mapping {
+                trims: true,
+                ..mapping()
+            };
+            let dropped = trimming.environment(&layers).unwrap();
+            assert_eq!(dropped.variables["A"], bare);
+            assert!(dropped.warnings.is_empty());
         }
     }
 
@@ -192,6 +306,7 @@ mod tests {
     fn keys_that_no_environment_can_hold_are_errors() {
         assert!(outcome(&mapping(), &["a-b", "a/b"], "v").contains("`app/a-b` and `app/a/b`"));
         assert!(outcome(&mapping(), &["a"], "v\0").contains("zero byte"));
+        assert!(outcome(&mapping(), &["a"], b"\xff\xfev\0").contains("UTF-16"));
 
         let longest = "v".repeat(VARIABLE_BYTES_MAX - "A=\0".len());
         assert_eq!(outcome(&mapping(), &["a"], &longest), "A");

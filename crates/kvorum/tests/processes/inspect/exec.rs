@@ -24,6 +24,7 @@ const SERVER: &str = r#"
 async fn programs_run_with_keys_as_variables() {
     let mut shell = Shell::start(&[]).await;
     program_gets_keys_and_no_password(&shell).await;
+    prefixes_change_together_after_a_random_delay(&shell).await;
     only_valid_changes_restart_the_program(&mut shell).await;
 }
 
@@ -54,6 +55,32 @@ async fn program_gets_keys_and_no_password(shell: &Shell) {
         .try_run("kvorum exec --prefix typo/ -- true")
         .await
         .failed(3, &["typo/"]);
+}
+
+async fn prefixes_change_together_after_a_random_delay(shell: &Shell) {
+    shell.fill(["base/a", "base/b"], "1\n").await;
+    let flags = "--prefix base/ --prefix host/ --trim --overwrite --watch --jitter 50ms";
+    let mut command = shell.command(&format!(
+        "kvorum exec {flags} -- sh -c 'echo \"$A$B\"; exec sleep 600'"
+    ));
+    let mut exec = command
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut output = BufReader::new(exec.stdout.take().unwrap()).lines();
+    let mut notices = BufReader::new(exec.stderr.take().unwrap()).lines();
+    assert_eq!(next_line(&mut output).await.unwrap(), "11");
+
+    shell.fill(["base/a", "host/b"], "2\r\n").await;
+    assert_eq!(next_line(&mut output).await.unwrap(), "22");
+    while !next_line(&mut notices)
+        .await
+        .unwrap()
+        .contains("restarting sh in ")
+    {}
+    shell.run("kvorum del host/b").await;
+    assert_eq!(next_line(&mut output).await.unwrap(), "21");
 }
 
 async fn only_valid_changes_restart_the_program(shell: &mut Shell) {
