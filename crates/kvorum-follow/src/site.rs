@@ -436,7 +436,8 @@ impl Session<'_> {
 
     /// Seals and fences name sites by their IDs, so with a duplicate they could stop the wrong cluster.
     async fn refuse_duplicate(&self) -> Result<(), Failure> {
-        match self.leader.find_duplicate(DUPLICATE_PATIENCE).await {
+        let round = self.leader.inspect_primary(DUPLICATE_PATIENCE).await;
+        match self.leader.find_duplicate(&round) {
             Some(duplicate) => Err(Failure::Trouble(format!("{duplicate}; stop the copy"))),
             None => Ok(()),
         }

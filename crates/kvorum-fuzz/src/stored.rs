@@ -9,8 +9,8 @@ use std::sync::LazyLock;
 use bytes::Bytes;
 use crc32c::{crc32c, crc32c_append};
 use kvorum_model::{
-    ClusterSize, Command, CommandLimits, Content, Error, KeyRange, LogEntry, Note, RangeRequest, Reply,
-    Secret, Setting,
+    AgreedSources, ClusterSize, Command, CommandLimits, Content, Error, KeyRange, LogEntry, Note,
+    RangeRequest, Reply, Secret, Setting,
 };
 use kvorum_mvcc::{
     ApplyEntry, Batch, FRAME_HEADER_BYTES, LsmStore, MemStore, Options, Payload, SnapshotSink, StateMachine,
@@ -117,8 +117,13 @@ pub(crate) fn entry_examples() -> Vec<Vec<u8>> {
         changes: 1,
         members: 3,
     };
+    let sources = AgreedSources {
+        changes: 2,
+        by_member: [("b".to_owned(), "a".to_owned())].into(),
+    };
     for content in [
         Content::Note(Note::Size(size)),
+        Content::Note(Note::StandbyOf(sources)),
         Content::WallClock { unix_ms: 1 << 40 },
     ] {
         examples.push(LogEntry::new(first.origin, content).encode().to_vec());

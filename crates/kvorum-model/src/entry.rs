@@ -3,6 +3,8 @@
 //! A new kind is a variant of [`Content`], and a new setting of the cluster is a variant of [`Note`]. The compiler asks for all of
 //! its arms but those in `read` and `name`. The header before the content is encoded in `codec`.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 
 use crate::auth::Caller;
@@ -134,6 +136,8 @@ impl From<Command> for Content {
 pub enum Note {
     /// The size of a cluster with `--discover`.
     Size(ClusterSize),
+    /// The values of `--standby-of` under which a site has learned the addresses of its primary.
+    StandbyOf(AgreedSources),
 }
 
 /// How many members a cluster wants. The greater of two values is the newer one.
@@ -145,21 +149,58 @@ pub struct ClusterSize {
     pub members: u8,
 }
 
+/// For each member of a site, the `--standby-of` that has last agreed with the stored addresses of the primary.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AgreedSources {
+    /// How often the note has changed. Of two proposals with the same number, the first one counts.
+    pub changes: u32,
+    /// The sorted, comma-separated addresses of the setting, by the name of the member.
+    pub by_member: BTreeMap<String, String>,
+}
+
+impl AgreedSources {
+    fn write(&self, out: &mut impl Sink) {
+        out.u32(self.changes);
+        out.count(self.by_member.len());
+        for (member, setting) in &self.by_member {
+            out.bytes(member.as_bytes());
+            out.bytes(setting.as_bytes());
+        }
+    }
+
+    fn read(reader: &mut Reader) -> Result<AgreedSources, DecodeError> {
+        const WHAT: &str = "the sources of a standby";
+        let changes = reader.u32(WHAT)?;
+        let pairs = reader.list(8, WHAT, |reader| Ok((reader.string(WHAT)?, reader.string(WHAT)?)))?;
+        if !pairs.is_sorted_by(|(one, _), (next, _)| one < next) {
+            return Err(reader.malformed(WHAT));
+        }
+        Ok(AgreedSources {
+            changes,
+            by_member: pairs.into_iter().collect(),
+        })
+    }
+}
+
 impl Note {
     const FIRST_KIND: u8 = Note::SIZE;
     /// The kind of [`Note::Size`].
     pub const SIZE: u8 = 4;
+    /// The kind of [`Note::StandbyOf`].
+    pub const STANDBY_OF: u8 = 5;
 
     /// Its number among the kinds of `ClusterSetting`.
     pub fn kind(&self) -> u8 {
         match self {
             Note::Size(_) => Note::SIZE,
+            Note::StandbyOf(_) => Note::STANDBY_OF,
         }
     }
 
     fn feature_level(&self) -> u32 {
         match self {
             Note::Size(_) => 7,
+            Note::StandbyOf(_) => 9,
         }
     }
 
@@ -167,6 +208,9 @@ impl Note {
     pub fn replaces(&self, present: &Note) -> bool {
         match self {
             Note::Size(size) => matches!(present, Note::Size(present) if size > present),
+            Note::StandbyOf(sources) => {
+                matches!(present, Note::StandbyOf(present) if sources.changes > present.changes)
+            }
         }
     }
 
@@ -177,6 +221,7 @@ impl Note {
                 out.u32(size.changes);
                 out.u8(size.members);
             }
+            Note::StandbyOf(sources) => sources.write(out),
         }
     }
 
@@ -186,6 +231,7 @@ impl Note {
                 changes: reader.u32("the size")?,
                 members: reader.u8("the size")?,
             })),
+            Note::STANDBY_OF => AgreedSources::read(reader).map(Note::StandbyOf),
             kind => Err(DecodeError::Newer {
                 what: "cluster setting",
                 value: kind.into(),
@@ -223,12 +269,20 @@ mod tests {
             changes: 2,
             members: 5,
         };
+        let sources = AgreedSources {
+            changes: 2,
+            by_member: [("b".to_owned(), "a".to_owned())].into(),
+        };
         let kinds: [(Content, &[u8]); _] = [
             (
                 Command::ClusterSetting(crate::Setting::FeatureLevel(7)).into(),
                 &[11, 3, 7, 0, 0, 0],
             ),
             (Content::Note(Note::Size(size)), &[11, 4, 2, 0, 0, 0, 5]),
+            (
+                Content::Note(Note::StandbyOf(sources)),
+                &[11, 5, 2, 0, 0, 0, 1, 0, 0, 0, 1, 0, 0, 0, b'b', 1, 0, 0, 0, b'a'],
+            ),
             (Content::StandbyPart(Bytes::from_static(&[8, 9])), &[25, 8, 9]),
             (Content::StandbyPart(Bytes::new()), &[25]),
             (Content::WallClock { unix_ms: 258 }, &[26, 2, 1, 0, 0, 0, 0, 0, 0]),

@@ -24,6 +24,8 @@ const PATIENCE: Duration = Duration::from_secs(3);
 const GRACE: Duration = Duration::from_secs(30);
 /// The pause after a rehearsal that has passed. Each one costs the primary new connections and logins.
 const REHEARSAL_INTERVAL: Duration = Duration::from_secs(300);
+/// A member of a standby is reported when it has missed the primary in so many rounds in which its leader has reached it.
+const MISSED_ROUNDS_MAX: u32 = 3;
 
 /// What a member of the primary remembers about one standby.
 struct StandbyRecord {
@@ -104,6 +106,41 @@ fn obstacle(member: &Inspection) -> Option<String> {
     }
 }
 
+/// Whether a member of a standby reaches the primary as well as its leader does.
+#[derive(Default)]
+struct Reach {
+    /// [`Site::complete_ms`] in the last round. It changes whenever the leader completes its copy.
+    complete_ms: u64,
+    missed_rounds: u32,
+}
+
+impl Reach {
+    /// Takes the answers of the primary's members in one round. Returns what is to be reported.
+    fn update(&mut self, site: &Site, own: SiteId, round: &Round) -> Option<String> {
+        let has_leader_copied =
+            std::mem::replace(&mut self.complete_ms, site.complete_ms) != site.complete_ms;
+        let failures: Option<Vec<String>> = round
+            .values()
+            .map(|answer| match answer {
+                Ok(member) => check_source(site, own, &member.card)
+                    .err()
+                    .map(|why| why.to_string()),
+                Err(failure) => Some(failure.why.clone()),
+            })
+            .collect();
+        let Some(why) = failures.and_then(|failures| failures.into_iter().next()) else {
+            self.missed_rounds = 0;
+            return None;
+        };
+
+        // A primary that no member reaches is reported as lag.
+        self.missed_rounds = self.missed_rounds.saturating_add(has_leader_copied.into());
+        (self.missed_rounds >= MISSED_ROUNDS_MAX).then(|| {
+            format!("replication would stop if this member became the leader: {why}; check its --standby-of, its credentials and its network")
+        })
+    }
+}
+
 /// Describes two primaries with one ID. A primary finds two such standbys when they enrol.
 fn duplicate_primary(own: &Card, round: &Round) -> Option<String> {
     let cards = round.values().flatten().map(|member| &member.card).chain([own]);
@@ -178,26 +215,29 @@ impl Leader<'_> {
     async fn monitor_switchover(&self) -> Infallible {
         let mut rehearse_at = Instant::now();
         let mut has_failed = false;
+        let mut failed_rehearsal = None;
+        let mut reach = Reach::default();
         loop {
             sleep(self.pace.of(INTERVAL)).await;
-            self.find_duplicate(PATIENCE).await;
+            let round = self.inspect_primary(PATIENCE).await;
+            self.find_duplicate(&round);
 
             // The primary cannot call a standby before the first copy has opened its ports.
             let site = self.site();
-            if !site.has_data() || Instant::now() < rehearse_at {
+            if !site.has_data() {
                 continue;
             }
-            let failure = self.rehearse(&site).await.err();
-            let lasting = failure.as_ref().filter(|_| has_failed);
-            let detail = lasting.map(|why| {
-                format!(
-                    "a switchover would fail: {why} ({})",
-                    last_contact(site.complete_ms)
-                )
-            });
+            if Instant::now() >= rehearse_at {
+                let failure = self.rehearse(&site).await.err();
+                let lasting = failure.as_ref().filter(|_| has_failed);
+                let contact = last_contact(site.complete_ms);
+                failed_rehearsal = lasting.map(|why| format!("a switchover would fail: {why} ({contact})"));
+                has_failed = failure.is_some();
+                rehearse_at = Instant::now() + if has_failed { GRACE } else { REHEARSAL_INTERVAL };
+            }
+            let missed_primary = reach.update(&site, self.feed().card().id, &round);
+            let detail = missed_primary.or_else(|| failed_rehearsal.clone());
             self.handle.noted().set(Condition::StandbyNotPromotable, detail);
-            has_failed = failure.is_some();
-            rehearse_at = Instant::now() + if has_failed { GRACE } else { REHEARSAL_INTERVAL };
         }
     }
 
@@ -212,12 +252,15 @@ impl Leader<'_> {
         primary.call(Call::Rehearse(own)).await.map(drop)
     }
 
-    /// Looks for two live sites with one ID, and reports them. It asks all members of the primary, because a second standby may
-    /// have enrolled at any of them.
-    pub(super) async fn find_duplicate(&self, patience: Duration) -> Option<String> {
+    /// Asks all members of the primary, because a second standby may have enrolled at any of them.
+    pub(super) async fn inspect_primary(&self, patience: Duration) -> Round {
         let site = self.site();
         let urls = self.handle.site_links().primary_urls(&site);
-        let round = self.dialer.inspect_all(urls, patience).await;
+        self.dialer.inspect_all(urls, patience).await
+    }
+
+    /// Looks for two live sites with one ID in the answers of the primary, and reports them.
+    pub(super) fn find_duplicate(&self, round: &Round) -> Option<String> {
         let reported = round
             .values()
             .flatten()
@@ -225,7 +268,7 @@ impl Leader<'_> {
             .flat_map(|member| &member.conditions)
             .find(|present| present.condition == Condition::DuplicateSite)
             .map(|present| present.detail.clone());
-        let duplicate = reported.or_else(|| duplicate_primary(&self.feed().card(), &round))?;
+        let duplicate = reported.or_else(|| duplicate_primary(&self.feed().card(), round))?;
         self.handle.report_duplicate_site(duplicate.clone());
         Some(duplicate)
     }
@@ -283,6 +326,28 @@ mod tests {
             );
             assert_eq!(record.update(&standby, &healthy, start + 2 * GRACE), None);
         }
+    }
+
+    #[test]
+    fn member_that_misses_the_primary_is_reported_only_while_its_leader_copies() {
+        const OWN: SiteId = 1;
+        let missed = round("a:1", |_| {});
+        let mut site = Site::default();
+        let mut reach = Reach::default();
+        for _ in 0..=MISSED_ROUNDS_MAX {
+            assert_eq!(reach.update(&site, OWN, &missed), None);
+        }
+        for number in 1..=MISSED_ROUNDS_MAX {
+            site.complete_ms += 1;
+            assert_eq!(
+                reach.update(&site, OWN, &missed).is_some(),
+                number == MISSED_ROUNDS_MAX
+            );
+        }
+
+        let mut reached = round("a:2", |member| member.card.role = Role::Writer);
+        reached.extend(missed);
+        assert_eq!(reach.update(&site, OWN, &reached), None);
     }
 
     #[test]

@@ -394,6 +394,56 @@ async fn two_standbys_with_one_id_are_reported_and_cannot_switch_over() {
     caught_up(&original, &primary).await;
 }
 
+/// Adds a voter to a site of one member.
+async fn join(site: &Member, newcomer: &mut Member) {
+    let Member { name, peer, .. } = &*newcomer;
+    succeeds(site, &format!("member add {name} --peer {peer}")).await;
+    let peers = format!("--initial-cluster={}={},{name}={peer}", site.name, site.peer);
+    newcomer.settings.extend(["--join".to_owned(), peers]);
+    newcomer.start();
+    succeeds(site, &format!("member lead {}", newcomer.name)).await;
+}
+
+#[tokio::test]
+async fn new_member_of_a_standby_inherits_the_addresses_of_a_moved_primary() {
+    let (_turn, dir) = (turn().await, scratch());
+    let mut first = writer(dir.path(), &[]).await;
+    let veteran = standby("b", dir.path(), &first).await;
+    let mut moved = Member::new("a2", dir.path(), &[FAST_PACE]);
+    join(&first, &mut moved).await;
+    let knows = |site: &SiteStatus, member: &Member| {
+        site.others[0]
+            .urls
+            .iter()
+            .any(|url| url.ends_with(&member.client))
+    };
+    until(&veteran, "the new address is known", |site| knows(site, &moved)).await;
+    succeeds(&moved, "member remove a").await;
+    first.end(PATIENCE).await;
+    until(&veteran, "the old address is gone", |site| !knows(site, &first)).await;
+
+    let mut newcomer = new_standby("b2", dir.path(), &first, &[FAST_PACE]);
+    join(&veteran, &mut newcomer).await;
+    done(&moved, "put key 2").await;
+    caught_up(&newcomer, &moved).await;
+
+    // Another setting inherits nothing, and the member says so while it still follows.
+    newcomer.kill().await;
+    let nowhere = Member::new("nowhere", dir.path(), &[]);
+    newcomer.settings = new_standby("b2", dir.path(), &nowhere, &[FAST_PACE])
+        .settings
+        .clone();
+    newcomer.start();
+    eventually("the member is reported", PATIENCE, async || {
+        at(&veteran, "member lead b").await;
+        let findings = at(&veteran, "doctor -o json").await.stdout;
+        findings
+            .contains("b2 reports: replication would stop")
+            .then_some(())
+    })
+    .await;
+}
+
 #[tokio::test]
 async fn first_primary_at_a_new_address_finds_its_successor() {
     let (_turn, dir, elsewhere) = (turn().await, scratch(), scratch());
