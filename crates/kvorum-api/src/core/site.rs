@@ -156,7 +156,9 @@ impl ReplicaHandle {
                     0
                 };
                 let wall_age_ms = status.now_ms.saturating_sub(site.complete_ms);
-                status.lag_ms = lag_ms(&following.contact, self.status().time_ms, wall_age_ms);
+                let node = self.status();
+                let leaders_term = (node.leader != 0).then_some(node.term);
+                status.lag_ms = lag_ms(&following.contact, leaders_term, node.time_ms, wall_age_ms);
                 status.equal_revision = following.proof.revision;
                 status.is_stopped = following.phase == Phase::Stopped;
                 status.trouble = match status.is_stopped {
@@ -170,15 +172,22 @@ impl ReplicaHandle {
     }
 }
 
-/// The wall clock can step back, and cluster time stands still while all members are down. So the greater age counts.
-fn lag_ms(contact: &Contact, cluster_time_ms: u64, wall_age_ms: u64) -> u64 {
+/// While the present leader keeps confirming the copy, only cluster time counts, because this member's wall clock may differ from the
+/// leader's. Otherwise the greater age counts: the wall clock can step back, and cluster time stands still while all members are down.
+fn lag_ms(contact: &Contact, leaders_term: Option<u64>, cluster_time_ms: u64, wall_age_ms: u64) -> u64 {
     let cluster_age_ms = match contact.term {
         // There has been no contact in this role.
         0 => 0,
         _ => cluster_time_ms.saturating_sub(contact.time_ms),
     };
-    let unconfirmed_ms = cluster_age_ms.max(wall_age_ms).saturating_sub(CONFIRMATION_MS);
-    contact.lag_ms.max(unconfirmed_ms)
+    let is_confirmed =
+        leaders_term == Some(contact.term) && contact.trouble.is_empty() && cluster_age_ms <= LAG_MAX_MS;
+    let age_ms = if is_confirmed {
+        cluster_age_ms
+    } else {
+        cluster_age_ms.max(wall_age_ms)
+    };
+    contact.lag_ms.max(age_ms.saturating_sub(CONFIRMATION_MS))
 }
 
 fn other_site(other: &kvorum_mvcc::site::Other) -> OtherSite {
@@ -246,8 +255,26 @@ mod tests {
         let mut contact = Contact::default();
         contact.term = 2;
         contact.time_ms = 1000;
-        assert_eq!(lag_ms(&contact, 61_000, 0), 60_000 - CONFIRMATION_MS);
-        assert_eq!(lag_ms(&contact, 1000, 60_000), 60_000 - CONFIRMATION_MS);
-        assert_eq!(lag_ms(&Contact::default(), 61_000, 0), 0);
+        assert_eq!(lag_ms(&contact, Some(2), 61_000, 0), 60_000 - CONFIRMATION_MS);
+        for leaders_term in [None, Some(3)] {
+            assert_eq!(
+                lag_ms(&contact, leaders_term, 1000, 60_000),
+                60_000 - CONFIRMATION_MS
+            );
+        }
+        assert_eq!(lag_ms(&Contact::default(), Some(2), 61_000, 0), 0);
+    }
+
+    #[test]
+    fn wall_clock_that_is_ahead_adds_no_lag_while_the_leader_confirms_the_copy() {
+        let mut contact = Contact::default();
+        contact.term = 2;
+        assert_eq!(lag_ms(&contact, Some(2), 1000, 60_000), 0);
+        assert_eq!(
+            lag_ms(&contact, Some(2), LAG_MAX_MS + 1, 60_000),
+            60_000 - CONFIRMATION_MS
+        );
+        contact.trouble = "the primary does not answer".to_owned();
+        assert_eq!(lag_ms(&contact, Some(2), 1000, 60_000), 60_000 - CONFIRMATION_MS);
     }
 }
