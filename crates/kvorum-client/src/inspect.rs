@@ -144,6 +144,24 @@ impl Inspect {
         self.read("/kvorum.v1.Inspect/Permits", request).await
     }
 
+    /// How a user can log in; `None` if the server is older than 0.6.0. It is internal to kvorum.
+    #[doc(hidden)]
+    pub async fn login(&self, user: &str) -> Result<Option<current::Login>, Error> {
+        let request = v1::PermitsRequest {
+            user: user.to_owned(),
+            ..v1::PermitsRequest::default()
+        };
+        let response: Result<current::PermitsResponse, Error> =
+            self.read("/kvorum.v1.Inspect/Permits", request).await;
+        match response {
+            Err(Error::Rejected {
+                code: Code::Unimplemented,
+                ..
+            }) => Ok(None),
+            response => Ok(response?.login),
+        }
+    }
+
     /// The busiest clients and keys of the cluster, slow watchers and slow requests.
     pub async fn top(&self, request: v1::TopRequest) -> Result<v1::TopResponse, Error> {
         self.read("/kvorum.v1.Inspect/Top", request).await

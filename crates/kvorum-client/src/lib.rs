@@ -168,7 +168,7 @@ pub mod proto {
     #[doc(hidden)]
     pub mod current {
         pub use kvorum_proto::current::{
-            BackupStatus, CheckupResponse, Difference, Finding, Holder, Member, MemberReport, Role,
+            BackupStatus, CheckupResponse, Difference, Finding, Holder, Login, Member, MemberReport, Role,
             StatusResponse, Suffrage, TopResponse, UndoResponse, UndoStep, Version, finding, member_report,
             undo_step,
         };

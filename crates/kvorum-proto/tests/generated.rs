@@ -39,6 +39,7 @@ const GROWN: &[(&str, i32)] = &[
     ("IntroduceResponse", 8),
     ("MemberReport", 18),
     ("PeerReportResponse", 3),
+    ("PermitsResponse", 5),
     ("StatusResponse", 60),
     ("SurveyResponse", 11),
     ("TopResponse", 10),
@@ -49,7 +50,7 @@ const GROWN: &[(&str, i32)] = &[
 ];
 
 /// The messages that only new fields use. They have no released form, and so may grow freely.
-const INTERNAL: &[&str] = &["DataExtent", "Holder", "MemberCondition"];
+const INTERNAL: &[&str] = &["DataExtent", "Holder", "Login", "MemberCondition"];
 
 fn last_released_field(message: &str) -> Option<i32> {
     GROWN

@@ -5,6 +5,7 @@ mod apply;
 use clap::{Args, Subcommand};
 use kvorum_cli::failure::Failure;
 use kvorum_client::proto::etcd;
+use kvorum_client::{Code, Error};
 use serde_json::json;
 
 use self::apply::ApplyArgs;
@@ -82,6 +83,26 @@ pub(crate) async fn execute(args: AuthArgs) -> Result<(), Failure> {
             }
             out.end()
         }
+    }
+}
+
+/// The error for a password that the cluster drops. etcd's API reports such a change as a success.
+pub(super) fn takes_no_password(user: &str) -> Error {
+    let condition = if user == "root" {
+        " while authentication is disabled"
+    } else {
+        ""
+    };
+    refusal(format!(
+        "cannot set the password of {user}: the user was added without one, and can log in only with a certificate; run \
+         `kvorum user delete {user}`{condition}, and add the user again"
+    ))
+}
+
+fn refusal(message: String) -> Error {
+    Error::Rejected {
+        code: Code::FailedPrecondition,
+        message,
     }
 }
 

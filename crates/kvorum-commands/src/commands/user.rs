@@ -6,7 +6,7 @@ use kvorum_cli::password::{UserArg, parse_user};
 use kvorum_client::proto::auth::UserAddOptions;
 use kvorum_client::proto::etcd;
 
-use super::auth::{done, names};
+use super::auth::{done, names, takes_no_password};
 use crate::{ClientArgs, TIMEOUT, run_client};
 
 /// Manage users
@@ -103,6 +103,9 @@ pub(crate) async fn execute(args: UserArgs) -> Result<(), Failure> {
         UserAction::Add {
             name, no_password, ..
         } => {
+            if no_password && name.has_password() {
+                eprintln!("warning: the password is ignored because of --no-password");
+            }
             let request = etcd::AuthUserAddRequest {
                 name: name.name().to_owned(),
                 password: if no_password {
@@ -127,6 +130,13 @@ pub(crate) async fn execute(args: UserArgs) -> Result<(), Failure> {
                 password: new_password(&name)?,
                 ..Default::default()
             };
+            match client.inspect().login(name.name()).await? {
+                Some(login) if login.is_passwordless => return Err(takes_no_password(name.name()).into()),
+                Some(_) => {}
+                None => eprintln!(
+                    "warning: this server silently drops the password of a user that was added without one; test the login"
+                ),
+            }
             client.user_change_password(request).await?.header
         }
         UserAction::Get { name, .. } => {

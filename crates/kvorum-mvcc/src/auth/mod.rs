@@ -137,6 +137,18 @@ impl AuthState {
         self.users.get(user).is_some_and(|user| user.roles.contains(role))
     }
 
+    /// Whether a user has a stored password.
+    pub fn has_password(&self, user: &str) -> bool {
+        self.users
+            .get(user)
+            .is_some_and(|user| !user.no_password && !user.password.0.is_empty())
+    }
+
+    /// Whether a user was added without a password, and so can never get one.
+    pub fn is_passwordless(&self, user: &str) -> bool {
+        self.users.get(user).is_some_and(|user| user.no_password)
+    }
+
     /// The hash of a user's password.
     ///
     /// # Errors

@@ -335,6 +335,38 @@ pub mod undo_step {
         }
     }
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PermitsResponse {
+    /// Without authentication everybody may do everything. The other fields then tell what would hold with it, unless
+    /// `user` is empty.
+    #[prost(bool, tag = "1")]
+    pub is_auth_enabled: bool,
+    #[prost(string, tag = "2")]
+    pub user: ::prost::alloc::string::String,
+    #[prost(bool, tag = "3")]
+    pub is_admin: bool,
+    /// The user's roles that permit it; empty if it is not permitted.
+    #[prost(string, repeated, tag = "4")]
+    pub read_by: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "5")]
+    pub write_by: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Absent before 0.6.0.
+    #[prost(message, optional, tag = "6")]
+    pub login: ::core::option::Option<Login>,
+}
+/// How a user can log in while authentication is enabled.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Login {
+    /// The user has a stored password.
+    #[prost(bool, tag = "1")]
+    pub has_password: bool,
+    /// The user was added without a password. As in etcd, `UserChangePassword` then succeeds, and stores nothing.
+    #[prost(bool, tag = "2")]
+    pub is_passwordless: bool,
+    /// The user that the certificate of this connection stands for; empty if there is none.
+    #[prost(string, tag = "3")]
+    pub certificate_user: ::prost::alloc::string::String,
+}
 /// The tables are in descending order of calls. Under heavy load they count a sample.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TopResponse {

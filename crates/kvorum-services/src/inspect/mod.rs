@@ -264,12 +264,19 @@ async fn permits(
         .await
         .map_err(|error| status_of(&error))?;
     let auth = core.handle.state().auth();
+    let user = Some(request.user).filter(|user| !user.is_empty()).or(caller);
+    let login = pb::Login {
+        has_password: user.as_ref().is_some_and(|user| auth.has_password(user)),
+        is_passwordless: user.as_ref().is_some_and(|user| auth.is_passwordless(user)),
+        certificate_user: context.certified.as_deref().unwrap_or_default().to_owned(),
+    };
     let mut response = pb::PermitsResponse {
+        login: Some(login),
         is_auth_enabled: auth.is_enabled(),
         is_admin: true,
         ..pb::PermitsResponse::default()
     };
-    let Some(user) = Some(request.user).filter(|user| !user.is_empty()).or(caller) else {
+    let Some(user) = user else {
         return Ok(response);
     };
     let roles: Vec<&str> = auth.user(&user).map_err(|error| status_of(&error))?.collect();

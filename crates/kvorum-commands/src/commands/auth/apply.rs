@@ -13,12 +13,17 @@ use clap::Args;
 use kvorum_cli::failure::Failure;
 use kvorum_client::proto::auth::{Permission, UserAddOptions};
 use kvorum_client::proto::{EtcdError, etcd};
-use kvorum_client::{Client, Code, Credentials, Error, ErrorKind};
+use kvorum_client::{Client, Credentials, Error, ErrorKind};
 use serde_json::json;
 
 use self::file::{Accounts, ROOT, User};
+use super::{refusal, takes_no_password};
 use crate::patience::Patience;
 use crate::{ClientArgs, Output, TIMEOUT, site};
+
+const LOCKED_OUT: &str = "root would be locked out, because it has no password, and this connection has no certificate that the \
+                          member accepts for an administrator; give root a password in the file, or connect with root's --cert \
+                          to a member with --client-cert-auth";
 
 #[derive(Args)]
 #[command(
@@ -155,11 +160,10 @@ impl Applying<'_> {
         let is_on = admin.auth_status(etcd::AuthStatusRequest {}).await?.enabled;
         let roles = admin.role_list(etcd::AuthRoleListRequest {}).await?.roles;
         let users = admin.user_list(etcd::AuthUserListRequest {}).await?.users;
-        self.check(accounts, &users, &roles)
-            .map_err(|message| Error::Rejected {
-                code: Code::FailedPrecondition,
-                message,
-            })?;
+        check(&admin, accounts, &users, &roles).await?;
+        if !is_on && !self.has_way_in(&admin, accounts, &users).await? {
+            return Err(refusal(LOCKED_OUT.to_owned()));
+        }
 
         for (name, permissions) in &accounts.roles {
             let present = if roles.contains(name) {
@@ -192,27 +196,40 @@ impl Applying<'_> {
         Ok(())
     }
 
-    /// Checks the file against the `users` and `roles` of the cluster, before anything is written.
-    fn check(&self, accounts: &Accounts, users: &[String], roles: &[String]) -> Result<(), String> {
-        let exists =
-            |role: &String| role == ROOT || roles.contains(role) || accounts.roles.contains_key(role);
-        for (name, user) in &accounts.users {
-            if let Some(role) = user.roles.iter().find(|role| !exists(role)) {
-                return Err(format!(
-                    "the user {name} has the role `{role}`, which is neither in the file nor in the cluster"
-                ));
+    /// Whether an administrator can log in once the file is applied. `users` are those of the cluster.
+    async fn has_way_in(&self, admin: &Client, accounts: &Accounts, users: &[String]) -> Result<bool, Error> {
+        let has_root = |roles: &[String]| roles.iter().any(|role| role == ROOT);
+        for (name, user) in accounts.users.iter().filter(|(_, user)| has_root(&user.roles)) {
+            if user.password.is_some() {
+                return Ok(true);
+            }
+            if users.contains(name)
+                && admin
+                    .inspect()
+                    .login(name)
+                    .await?
+                    .is_some_and(|login| login.has_password)
+            {
+                return Ok(true);
             }
         }
 
-        let has_root = |names: &[String]| names.iter().any(|name| name == ROOT);
-        let can_administer = |user: &User| user.password.is_some() && has_root(&user.roles);
-        if has_root(users)
-            || accounts.users.values().any(can_administer)
-            || self.identity.tls.cert_file.is_some()
-        {
-            return Ok(());
+        let certified = match admin.inspect().login("").await? {
+            Some(login) => login.certificate_user,
+            // An older server does not say whether it takes users from certificates.
+            None => {
+                let certificate = self.identity.tls.cert_file.as_deref();
+                certificate
+                    .and_then(lockout::user_of_certificate)
+                    .unwrap_or_default()
+            }
+        };
+        if let Some(user) = accounts.users.get(&certified) {
+            return Ok(has_root(&user.roles));
         }
-        Err("root would be locked out, because it has no password; give it one in the file, or connect with --cert".to_owned())
+        // The caller stays even if the file lacks it.
+        let stays = certified == self.caller && users.contains(&certified);
+        Ok(stays && has_root(&roles_of(admin, &certified).await?))
     }
 
     async fn user(
@@ -341,10 +358,34 @@ impl Applying<'_> {
             ..Default::default()
         };
         self.write(admin.user_change_password(request)).await?;
+        // An older server does not say beforehand that it drops the password.
+        if is_on && !self.args.dry_run && !self.is_password(name, password).await? {
+            return Err(takes_no_password(name));
+        }
         self.changes.push(format!("set the password of {name}"));
         note_dropped_line_end(name, user);
         Ok(())
     }
+}
+
+/// Checks the file against the `users` and `roles` of the cluster, before anything is written.
+async fn check(admin: &Client, accounts: &Accounts, users: &[String], roles: &[String]) -> Result<(), Error> {
+    let exists = |role: &String| role == ROOT || roles.contains(role) || accounts.roles.contains_key(role);
+    for (name, user) in &accounts.users {
+        if let Some(role) = user.roles.iter().find(|role| !exists(role)) {
+            return Err(refusal(format!(
+                "the user {name} has the role `{role}`, which is neither in the file nor in the cluster"
+            )));
+        }
+        if user.password.is_some()
+            && users.contains(name)
+            && let Some(login) = admin.inspect().login(name).await?
+            && login.is_passwordless
+        {
+            return Err(takes_no_password(name));
+        }
+    }
+    Ok(())
 }
 
 async fn roles_of(admin: &Client, user: &str) -> Result<Vec<String>, Error> {

@@ -22,6 +22,34 @@ async fn nothing_is_hidden_dropped_or_misread() {
     valid_password_may_precede_the_data(&shell).await;
 }
 
+#[tokio::test]
+async fn password_that_the_cluster_would_drop_is_refused() {
+    let shell = Shell::start(&["--bcrypt-cost", "4"]).await;
+    file(&shell, "password", "secret");
+    let apply = |accounts: &str| format!("kvorum auth apply {}", file(&shell, "users.toml", accounts));
+    let is_refused = async |line: &str, words: &str| {
+        shell.try_run(line).await.failed(1, &[words]);
+    };
+    let root = "[users.root]\npassword-file = 'password'\n";
+
+    shell.run("kvorum user add root --no-password").await;
+    is_refused("kvorum user passwd root:secret", "added without one").await;
+    is_refused(&apply(root), "kvorum user delete root").await;
+    is_refused(&apply("[users.root]"), "locked out").await;
+
+    // Authentication is still disabled. A stored password is a way in, although the file lacks it.
+    shell.run("kvorum user delete root").await;
+    shell.run("kvorum user add root:secret").await;
+    shell.run(&apply("[users.root]\n[users.shop]")).await;
+
+    let both = apply(&format!("{root}[users.shop]\npassword-file = 'password'"));
+    is_refused(&format!("{both} --dry-run"), "kvorum user delete shop").await;
+    is_refused(&both, "kvorum user delete shop").await;
+    shell.run("kvorum user delete shop --user root:secret").await;
+    shell.run(&both).await;
+    shell.run("kvorum user get shop --user shop:secret").await;
+}
+
 /// Writes a file, and returns its path.
 fn file(shell: &Shell, name: &str, content: &str) -> String {
     let path = shell.cluster.dir.path().join(name);
