@@ -14,6 +14,12 @@ use crate::methods::rpc::{Rpc, RpcLabels};
 use crate::metrics::{CODES, LeaseTtls, Metrics, REST_METHODS, store_work};
 use crate::replica::handle::ReplicaHandle;
 
+/// Whether a healthy member may keep such a call waiting: for a lock, for a search, or for another site. etcd's alert on slow requests
+/// must not see these calls.
+fn may_take_long(rpc: &RpcLabels) -> bool {
+    rpc.service.starts_with("kvorum.") || matches!(rpc.method, "Lock" | "Campaign")
+}
+
 impl Metrics {
     /// Renders all metrics in the Prometheus text format.
     pub fn render(&self, handle: &ReplicaHandle, version: &str) -> String {
@@ -96,10 +102,24 @@ impl Metrics {
             family.sample(&labels(&name), answers + metrics.sent.get());
         }
         if self.detail().rpc_durations {
-            let mut family =
-                page.histogram("grpc_server_handling_seconds", "Duration of RPCs on the server.");
-            for (name, metrics) in rows().filter(|(_, metrics)| metrics.started.get() > 0) {
-                family.histograms(&labels(&name), Bounds::Calls, &metrics.durations);
+            for (metric, help, is_for_long_calls) in [
+                (
+                    "grpc_server_handling_seconds",
+                    "Duration of RPCs on the server.",
+                    false,
+                ),
+                (
+                    "kvorum_grpc_handling_seconds",
+                    "Duration of Lock, Campaign and the RPCs of kvorum.v1.",
+                    true,
+                ),
+            ] {
+                let mut family = page.histogram(metric, help);
+                for (name, metrics) in rows().filter(|(_, metrics)| metrics.started.get() > 0) {
+                    if may_take_long(&name) == is_for_long_calls {
+                        family.histograms(&labels(&name), Bounds::Calls, &metrics.durations);
+                    }
+                }
             }
         }
         let mut family = page.histogram("kvorum_rest_handling_seconds", "Duration of REST requests.");

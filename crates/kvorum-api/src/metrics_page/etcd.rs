@@ -45,11 +45,15 @@ impl Metrics {
             "Heartbeats that could not be sent.",
         )
         .sample(&[], self.heartbeat_failures.get());
-        page.gauge(
-            "etcd_server_quota_backend_bytes",
-            "Size of the store at which writes are refused; 0 for no limit.",
-        )
-        .sample(&[], self.detail().quota_bytes);
+        // etcd's alerts would take a quota of 0 for a full store.
+        let quota_bytes = self.detail().quota_bytes;
+        if quota_bytes > 0 {
+            page.gauge(
+                "etcd_server_quota_backend_bytes",
+                "Size of the store at which writes are refused.",
+            )
+            .sample(&[], quota_bytes);
+        }
         self.render_requests(page);
         self.render_upkeep(page);
         self.render_former_names(page, handle);
