@@ -24,8 +24,10 @@ class Cut(Enum):
 class Link:
     """Its thread and its ports last as long as the process."""
 
-    def __init__(self, host: str, round_trip_s: float) -> None:
+    def __init__(self, host: str, round_trip_s: float, *, delays_connect: bool = False) -> None:
+        """With `delays_connect`, a new connection first loses a round trip, as in TCP's handshake."""
         self._host = host
+        self._connect_s = round_trip_s if delays_connect else 0.0
         self._delay_s = round_trip_s / 2
         self._cut: Cut | None = None
         self._requests_pass = asyncio.Event()
@@ -68,6 +70,8 @@ class Link:
         try:
             if self._cut is Cut.RESET:
                 return
+            if self._connect_s:
+                await asyncio.sleep(self._connect_s)
             host, _, port = target().rpartition(":")
             far_reader, far = await asyncio.open_connection(host, int(port), limit=CHUNK_BYTES)
             ends.append(far)

@@ -22,7 +22,7 @@ NETS = {"east": "192.0.2", "west": "198.51.100"}
 LINK_HOST = "203.0.113.1"
 
 
-def connect_regions() -> Link:
+def connect_regions(round_trip_s: float = ROUND_TRIP_S) -> Link:
     prepare_namespaces()
     run(f"ip address add {LINK_HOST}/32 dev lo")
     for region, net in NETS.items():
@@ -33,7 +33,7 @@ def connect_regions() -> Link:
         run(f"ip -n {region} link set lo up")
         run(f"ip -n {region} link set uplink up")
         run(f"ip -n {region} route add {LINK_HOST} via {net}.254")
-    return Link(LINK_HOST, ROUND_TRIP_S)
+    return Link(LINK_HOST, round_trip_s)
 
 
 class Site(Kvorum):

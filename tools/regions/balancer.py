@@ -2,14 +2,16 @@
 
 import csv
 import socket
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
 from balanced_site import BalancedSite
+from credentials import Credentials
 from processes import Process
 from relay import Link
 from runner import ROOT
-from sites import NETS, ROUND_TRIP_S, Site
+from sites import NETS, Site
 from waiting import NotYet, Violation, eventually
 
 CLIENT_PORT = 2379
@@ -22,13 +24,26 @@ DISABLED = "default-server disabled"
 RELAY_NETS = {"east": "127.0.1", "west": "127.0.2"}
 
 
+@dataclass(frozen=True)
+class Network:
+    round_trip_s: float
+    # Whether HAProxy reaches only the client ports, and so must check with TLS.
+    has_tls_checks: bool
+
+
 class Balancer:
-    def __init__(self, root: Path, sites: list[BalancedSite]) -> None:
+    def __init__(self, root: Path, sites: list[BalancedSite], credentials: Credentials, network: Network) -> None:
         text = (ROOT / "deploy/haproxy.cfg").read_text().replace(f"bind :{CLIENT_PORT}", f"bind {ADDRESS}")
+        if network.has_tls_checks:
+            identity = root / "haproxy.pem"
+            identity.write_text(credentials.certificate("app").read_text() + credentials.key("app").read_text())
+            check = f"check check-ssl ca-file {credentials.authority} crt {identity}"
+            text = text.replace(f"check port {CHECK_PORT}", check)
         for site in sites:
+            round_trip_s = network.round_trip_s if site.name == "west" else 0.0
             text = text.replace(NETS[site.name], RELAY_NETS[site.name])
             for n in range(site.size):
-                link = Link(f"{RELAY_NETS[site.name]}.{n + 1}", ROUND_TRIP_S if site.name == "west" else 0.0)
+                link = Link(f"{RELAY_NETS[site.name]}.{n + 1}", round_trip_s, delays_connect=True)
                 link.relay(partial(site.client, n), CLIENT_PORT)
                 link.relay(partial(site.metrics_address, n), CHECK_PORT)
         self._configuration = root / "haproxy.cfg"

@@ -7,20 +7,20 @@ from collections import Counter
 from pathlib import Path
 
 from balanced_site import BalancedSite
-from balancer import Balancer
+from balancer import Balancer, Network
 from credentials import Credentials, Login
 from processes import append
 from sites import connect_regions
 
 
 class Deployment:
-    def __init__(self, program: Path, root: Path, seed: int, login: Login) -> None:
+    def __init__(self, program: Path, root: Path, seed: int, login: Login, network: Network) -> None:
         self.root = root
         self.counts: Counter[str] = Counter()
         # The longest time without a successful write, for each switchover in which the application measures it.
         self.pauses_s: list[float] = []
         self._random = random.Random(seed)
-        self.link = connect_regions()
+        self.link = connect_regions(network.round_trip_s)
         self.credentials = Credentials(program, root / "credentials", login)
 
         self.primary = BalancedSite(program, root, "east", self.link, self.credentials)
@@ -34,7 +34,7 @@ class Deployment:
         self.primary.kill_all()
         self.primary.start_all()
 
-        self.balancer = Balancer(root, [self.primary, self.standby])
+        self.balancer = Balancer(root, [self.primary, self.standby], self.credentials, network)
         self._wait_for_roles()
 
     def note(self, text: str) -> None:

@@ -18,7 +18,7 @@ use tonic::Status;
 use crate::replica::handle::ReplicaHandle;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The time that a balancer gets to notice the new roles. The checks in `deploy/haproxy.cfg` must fit into it.
+/// The time that a balancer gets to notice the new roles. One check of `deploy/haproxy.cfg` must fit into it.
 const BALANCER_DELAY: Duration = Duration::from_secs(1);
 /// The time that a client gets to notice that its connection is closing. Until then it would resume its streams there.
 const CLIENT_DELAY: Duration = Duration::from_millis(500);
