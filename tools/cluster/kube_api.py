@@ -22,7 +22,8 @@ class ApiError(Exception):
 class KubeApi:
     """Starts the API server, and is its client. The caller needs a network and a PID namespace of its own."""
 
-    def __init__(self, kvorum: Path, home: Path) -> None:
+    def __init__(self, kvorum: Path, home: Path, store_flags: list[str] | None = None) -> None:
+        """`store_flags` are the `--etcd-…` flags for the caller's own cluster. Without them, this starts a member."""
         self.home = home
         self.token = secrets.token_hex(16)
         home.mkdir()
@@ -30,10 +31,11 @@ class KubeApi:
         subprocess.run(certify, check=True, stdout=subprocess.DEVNULL)
         self.tls = ssl.create_default_context(cafile=home / "ca.crt")
         (home / "tokens").write_text(f"{self.token},admin,admin,system:masters\n")
-        self._start(str(kvorum), "serve", f"--data-dir={home}/store", "--listen-client=127.0.0.1:2379")
+        if not store_flags:
+            self._start(str(kvorum), "serve", f"--data-dir={home}/store", "--listen-client=127.0.0.1:2379")
         self._start(
             "kube-apiserver",
-            "--etcd-servers=http://127.0.0.1:2379",
+            *(store_flags or ["--etcd-servers=http://127.0.0.1:2379"]),
             "--bind-address=127.0.0.1",
             "--advertise-address=127.0.0.1",
             "--endpoint-reconciler-type=none",

@@ -7,6 +7,7 @@ from pathlib import Path
 from disks import Disk
 from gateway import Write
 from processes import Process
+from recoverable import as_toml
 
 ELECTION_TIMEOUT_MS = 300
 HEARTBEAT_INTERVAL_MS = 60
@@ -157,6 +158,11 @@ class Cluster:
             f"--heartbeat-interval={HEARTBEAT_INTERVAL_MS}",
             *self.flags,
         ]
+
+    def settings_file(self, machine: Machine) -> str:
+        """The settings of `kvorum serve` as TOML."""
+        _serve, *flags = self.arguments(machine)
+        return as_toml([*flags, f"--backup-to={self.backup}"] if self.backup else flags)
 
     def _serve_arguments(self, machine: Machine) -> list[str]:
         flags = ["serve", f"--listen-client={machine.client}", f"--listen-peer={machine.peer}", "--drain-timeout=1s"]

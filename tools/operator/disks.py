@@ -12,6 +12,8 @@ from pathlib import Path
 from gateway import Write
 
 ZEROS = bytes(64 << 10)
+# The header page of a segment of the log, and the header of its first frame.
+SEGMENT_START_BYTES = 4096 + 64
 
 
 def bind(source: Path, target: Path) -> None:
@@ -29,6 +31,7 @@ class Disk:
     is_store_apart: bool = False
     # The log or the store is there, and the data directory is not. A member must refuse to start then.
     is_incomplete: bool = False
+    was_damaged: bool = False
 
     @property
     def data(self) -> Path:
@@ -57,6 +60,13 @@ class Disk:
                     shutil.rmtree(entry)
                 else:
                     entry.unlink()
+
+    def damage_log(self) -> None:
+        """Overwrites the start of each segment, so that the log cannot be opened. The values stay in the files."""
+        self.was_damaged = True
+        for segment in self.log.glob("*.log"):
+            with segment.open("r+b") as file:
+                file.write(os.urandom(SEGMENT_START_BYTES))
 
     def delete(self) -> None:
         self.unmount()

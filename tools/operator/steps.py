@@ -1,10 +1,11 @@
 """The table of steps, and one run of them."""
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 
 import clones
+import disasters
 import membership
 import moving
 import recovery
@@ -14,12 +15,18 @@ import volumes
 from checks import check, check_logs
 from cluster import Kind
 from processes import append
+from sentry import never_empty
 from world import World
+
+Act = Callable[[World], None]
+
+# The steps outside `disasters` that start members on empty directories.
+EMPTY_STARTS = (membership.replace, volumes.empty_directory, volumes.mount_late)
 
 
 @dataclass(frozen=True)
 class Step:
-    act: Callable[[World], None]
+    act: Act
     weight: float
     is_possible: bool = True
 
@@ -32,6 +39,7 @@ def table(world: World) -> list[Step]:
     is_kvorum = not is_etcd
     has_majority = len(cluster.intact) >= cluster.majority
     can_set_aside = kind is Kind.DISCOVER and not world.is_0_3
+    can_recover = not kind.has_etcd_flags and not world.is_0_3
     recoveries = [
         Step(recovery.restore_directory, 2 if has_majority else 8, bool(recovery.readable_members(cluster))),
         Step(recovery.found_from_set_aside, 1 if has_majority else 8, can_set_aside and bool(cluster.intact)),
@@ -86,6 +94,11 @@ def table(world: World) -> list[Step]:
         Step(recovery.save_snapshot, 3),
         Step(recovery.restore_backup, 4, cluster.backup is not None),
         Step(recovery.restore_unfinished_directory, 2, kind is Kind.DISCOVER and size >= 3),
+        Step(disasters.recover_lost_disk, 3, can_recover),
+        Step(disasters.recover_damaged_log, 3, can_recover and bool(disasters.undamaged_members(world))),
+        Step(disasters.recover_lost_majority, 4, can_recover),
+        Step(disasters.recover_all_disks, 3, can_recover),
+        Step(disasters.recover_earlier_time, 4, can_recover),
         Step(moving.swap, 20, is_etcd),
         Step(moving.swap_with_pending_removal, 4, is_etcd and size == 3),
         Step(moving.swap_with_sick_member, 4, is_etcd and size == 3),
@@ -99,25 +112,34 @@ def table(world: World) -> list[Step]:
     ]
 
 
-def choose(world: World, favored: str | None) -> Step:
+def choose(world: World, favored: str | None, skipped: str | None) -> Step:
     possible = [step for step in table(world) if step.is_possible]
+    if skipped:
+        possible = [step for step in possible if not re.search(skipped, step.act.__name__)]
     weights = [step.weight * (20 if favored and re.search(favored, step.act.__name__) else 1) for step in possible]
     return world.random.choices(possible, weights)[0]
 
 
-def play(world: World, steps: int, favored: str | None) -> None:
+def random_steps(world: World, steps: int, favored: str | None, skipped: str | None) -> Iterator[Act]:
+    for _ in range(steps):
+        yield choose(world, favored, skipped).act
+    # A run does not end with a lost majority, because only a cluster that serves shows what it has kept.
+    while len(world.cluster.intact) < world.cluster.majority:
+        yield choose(world, favored, skipped).act
+
+
+def play(world: World, acts: Iterable[Act]) -> None:
     """Raises `Violation` at the first one."""
     journal = world.root / "steps.log"
     membership.found(world)
     check(world)
-    number = 0
-    # A run does not end with a lost majority, because only a cluster that serves shows what it has kept.
-    while number < steps or len(world.cluster.intact) < world.cluster.majority:
-        number += 1
-        step = choose(world, favored)
-        append(journal, f"step {number}: {step.act.__name__}")
-        step.act(world)
-        check(world)
+    for number, act in enumerate(acts, 1):
+        append(journal, f"step {number}: {act.__name__}")
+        # Other members may bootstrap if they see no evidence of their cluster.
+        must_wait = act in EMPTY_STARTS and world.cluster.kind is Kind.DISCOVER
+        with never_empty(world.cluster.members if must_wait else []):
+            act(world)
+            check(world)
         regions.check_standby(world)
         check_logs(world)
         assert world.writer.is_alive()

@@ -151,7 +151,7 @@ def mount_late(world: World) -> None:
     world.start(cluster.members)
     let_start(late)
     check(world)
-    # Only a member in the lobby promises to look at its disk again. The others have ended, or run on the mount point.
+    # Only a member in the lobby promises to look at its disk again. The others may run on the mount point.
     is_waiting = is_discovering and not cluster.expected_to_serve()
     member_ids = {member: member.member_id for member in late}
     world.note(f"mount the volumes of {names(late)}")

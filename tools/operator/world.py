@@ -20,6 +20,8 @@ from writer import Writer
 
 T = TypeVar("T")
 
+# How a run begins. Repetitions are weights.
+KINDS = [Kind.DISCOVER] * 3 + [Kind.LISTED] * 2 + [Kind.ETCD] * 3 + [Kind.ETCD_FLAGS]
 ANOTHER_HISTORY = "another history"
 RESTART_DELAY_S = 1.0
 ETCD_STOP_S = 2.0
@@ -54,7 +56,7 @@ class Snapshot:
 
 
 class World:
-    def __init__(self, programs: Programs, root: Path, seed: int) -> None:
+    def __init__(self, programs: Programs, root: Path, seed: int, kinds: list[Kind]) -> None:
         self.programs = programs
         self.root = root
         # That release has other procedures.
@@ -68,7 +70,7 @@ class World:
         self.oracle = Oracle(root / "disks")
         self.headers = Headers()
         self.all_machines: list[Machine] = []
-        kind = self.random.choice([Kind.DISCOVER] * 3 + [Kind.LISTED] * 2 + [Kind.ETCD] * 3 + [Kind.ETCD_FLAGS])
+        kind = self.random.choice(kinds)
         machines = self.new_machines(kind)
         self.cluster = self.new_cluster(kind, machines, machines[: self.random.choice([1, 3])])
         # Machines outside the cluster that clients also try.
