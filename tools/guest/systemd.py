@@ -1,4 +1,4 @@
-"""The .deb on three machines under systemd: the Production page, restarts, an upgrade and a reboot."""
+"""The .deb on three machines under systemd: the Production page, restarts, a recovery, an upgrade and a reboot."""
 
 import json
 import shlex
@@ -59,6 +59,8 @@ def test(part: Part) -> None:
     install(guest, machines, "current")
     part.report("kill, stop and start a member")
     restart(guest, machines[0])
+    part.report("lose two disks, and recover")
+    recover(guest, machines)
     part.report("purge the package")
     purge(guest, machines)
 
@@ -103,6 +105,28 @@ def restart(guest: Guest, machine: Machine) -> None:
     machine.expect(f"systemctl stop kvorum; {show('Result')}", "success")
     guest.run("kvorum put missed yes")
     guest.expect(f"{machine.ssh('systemctl start kvorum')}; {machine.local_read('missed')}", "yes")
+
+
+def recover(guest: Guest, machines: list[Machine]) -> None:
+    """Root runs the command, and each member does its own file work inside the sandbox of its unit."""
+    survivor, *victims = machines
+    contents = guest.run("kvorum export")
+    for machine in victims:
+        machine.run("systemctl stop kvorum; find /var/lib/kvorum -mindepth 1 -delete")
+    for machine in victims:
+        machine.run("systemctl start --no-block kvorum")
+        guest.wait("the empty member waits", machine.ssh(f"curl -sSf {machine.address}:2381/livez"))
+    guest.wait("the recovery can be planned", survivor.ssh("kvorum recover --dry-run"))
+
+    settings_and_process = f"sha256sum /etc/kvorum/kvorum.toml; {show('MainPID')}"
+    before = [machine.run(settings_and_process) for machine in machines]
+    survivor.run("kvorum recover --yes; ls -d /var/lib/kvorum/set-aside-*")
+    guest.expect("kvorum export", contents)
+    for machine, unchanged in zip(machines, before, strict=True):
+        guest.wait("systemd learns that the member is ready", machine.ssh("systemctl is-active kvorum"))
+        machine.expect(settings_and_process, unchanged)
+        machine.expect("find /var/lib/kvorum/ ! -user kvorum", "")
+        guest.expect(machine.local_read("missed"), "yes")
 
 
 def purge(guest: Guest, machines: list[Machine]) -> None:
