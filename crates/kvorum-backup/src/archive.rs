@@ -15,6 +15,7 @@ use crate::ledger::Ledger;
 use crate::names::{Changes, Piece, Point};
 use crate::prefetch::{Listed, Prefetch};
 use crate::salvage::{PART_BYTES, clusters};
+use crate::succession::{self, Predecessor};
 use crate::{Catalog, Error, Key, Location, Plan, now_ms, seal};
 
 pub(crate) const OWNER: &str = "kvorum-backup.json";
@@ -24,11 +25,25 @@ const VERIFIED: &str = "verified";
 const KINDS: [EntryKind; 3] = [EntryKind::Command, EntryKind::Config, EntryKind::Noop];
 
 #[derive(Serialize, Deserialize)]
-struct Owner {
+pub(crate) struct Owner {
     format: u32,
-    cluster: String,
+    pub cluster: String,
     /// The ID of the key; `None` if the objects are not encrypted.
     key: Option<String>,
+    /// The clusters that recoveries have replaced, newest first. Versions before 0.6.0 ignore them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub predecessors: Vec<Predecessor>,
+}
+
+impl Owner {
+    pub fn new(cluster: u128, key: Option<&Key>) -> Owner {
+        Owner {
+            format: FORMAT,
+            cluster: format!("{cluster:032x}"),
+            key: key.map(|key| key.id.clone()),
+            predecessors: Vec::new(),
+        }
+    }
 }
 
 /// How far the backup has come. Its writer renews it every few seconds, but stores it in S3 more rarely.
@@ -66,6 +81,7 @@ pub struct Archive {
     pub(crate) location: Location,
     pub(crate) key: Option<Key>,
     pub(crate) folder: String,
+    pub(crate) predecessors: Vec<Predecessor>,
     /// It was recognized by its objects, without `kvorum-backup.json`.
     pub(crate) lacks_owner: bool,
     /// Whether a takeover notice is only a warning.
@@ -87,13 +103,10 @@ impl Archive {
 
     /// Opens the backup of `cluster`, or begins it.
     pub(crate) fn claim(location: &Location, key: Option<Key>, cluster: u128) -> Result<Archive, Error> {
-        let own = Owner {
-            format: FORMAT,
-            cluster: format!("{cluster:032x}"),
-            key: key.as_ref().map(|key| key.id.clone()),
-        };
+        let mut own = Owner::new(cluster, key.as_ref());
         let mut found = owner(location)?;
         if found.is_none() {
+            own.predecessors = succession::recorded(location, &own.cluster)?;
             location.objects.create(OWNER, json(&own).into())?;
             found = owner(location)?;
         }
@@ -131,6 +144,12 @@ impl Archive {
             Some(found) if found.cluster == folder => {
                 return Archive::of(location.clone(), key, found).map(Some);
             }
+            Some(found) if found.predecessors.iter().any(|earlier| earlier.cluster == folder) => {
+                return Err(Error::Refused(format!(
+                    "a recovery has replaced this cluster with cluster {}; stop this member, and start it when it can reach that cluster",
+                    found.cluster
+                )));
+            }
             Some(_) => return Err(of_another_cluster()),
             None => {}
         }
@@ -164,6 +183,7 @@ impl Archive {
                     location,
                     key,
                     folder,
+                    predecessors: owner.predecessors,
                     lacks_owner: false,
                     accepts_stored_history: false,
                 });
@@ -380,7 +400,7 @@ pub(crate) fn is_uuid(text: &str) -> bool {
 }
 
 /// `None` if it is damaged.
-fn parse_owner(content: &[u8]) -> Result<Option<Owner>, Error> {
+pub(crate) fn parse_owner(content: &[u8]) -> Result<Option<Owner>, Error> {
     match serde_json::from_slice::<Owner>(content.strip_prefix(b"\xef\xbb\xbf").unwrap_or(content)) {
         Ok(Owner { format, .. }) if format != FORMAT => Err(Error::Refused(format!(
             "the backup has format {format}, and this version reads format {FORMAT}; upgrade kvorum"

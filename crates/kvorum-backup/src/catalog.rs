@@ -156,6 +156,18 @@ impl Catalog {
         &self.spans
     }
 
+    /// Whether the cluster has yet to store its first base. A backup whose bases were lost is not in that state.
+    pub fn awaits_first_base(&self) -> bool {
+        let mut pieces = self.bases.values().flat_map(BTreeMap::keys);
+        !pieces.any(|piece| matches!(piece, Piece::End { .. }))
+            && self.head.as_ref().is_none_or(|head| head.base.is_none())
+    }
+
+    /// The Raft term of the head's point, if it is known. Changes beyond the head may have a later one.
+    pub fn term(&self) -> Option<u64> {
+        self.head.as_ref()?.ledger.term
+    }
+
     /// The size of all objects.
     pub fn bytes(&self) -> u64 {
         self.bases

@@ -24,6 +24,7 @@ mod prefetch;
 mod retention;
 mod salvage;
 mod seal;
+mod succession;
 mod takeover;
 #[cfg(test)]
 mod tests;
@@ -32,7 +33,7 @@ mod writer;
 pub use archive::{Archive, BaseReader, ChangesReader};
 pub use catalog::{Catalog, Span};
 pub use lineage::{Lineage, Mark};
-pub use location::Location;
+pub use location::{Location, replace_variables};
 pub use names::Point;
 pub use notice::Verification;
 pub use plan::{Plan, Stop};

@@ -22,6 +22,7 @@ use self::directory::Directory;
 pub(crate) use self::failure::without_credentials;
 use self::requests::{Caller, Requests};
 use self::variables::Variables;
+pub use self::variables::replace_variables;
 use crate::Error;
 
 /// Named byte strings. A put is atomic and durable.

@@ -54,5 +54,9 @@ pub(crate) fn remove_old(
     archive.delete(&ends)?;
     archive.delete(&rest)?;
     archive.location.objects.tidy(archive.cluster());
+    // Until this cluster has a sound base, its predecessors may be all that can be restored.
+    if keep_ms > 0 && complete().any(|base| !doubted.contains(&base.id())) {
+        archive.remove_predecessors(now_ms, keep_ms)?;
+    }
     Ok(())
 }

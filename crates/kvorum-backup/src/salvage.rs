@@ -2,17 +2,21 @@
 
 use crate::archive::{OWNER, is_uuid};
 use crate::names::{Base, Changes, Piece};
-use crate::{Archive, Catalog, Error, Key, Location, seal};
+use crate::{Archive, Catalog, Error, Key, Location, seal, succession};
 
 /// Each part of a base but the last has at least this much content, and the last one has less.
 pub(crate) const PART_BYTES: usize = if cfg!(test) { 64 } else { 8 << 20 };
 /// A key is tried on so many objects, because some may be damaged.
 const SAMPLES: usize = 16;
 
-/// The UUIDs of the clusters that have a folder in a location.
+/// The UUIDs of the clusters that have a folder in a location, without those that a recovery has replaced.
 pub(crate) fn clusters(location: &Location) -> Result<Vec<String>, Error> {
     let mut folders = location.objects.folders()?;
     folders.retain(|folder| is_uuid(folder));
+    for folder in folders.clone() {
+        let replaced = succession::recorded(location, &folder)?;
+        folders.retain(|other| replaced.iter().all(|earlier| earlier.cluster != *other));
+    }
     Ok(folders)
 }
 
@@ -37,6 +41,7 @@ impl Archive {
             location: location.clone(),
             key,
             folder: folder.to_owned(),
+            predecessors: succession::recorded(location, folder)?,
             lacks_owner: true,
             accepts_stored_history: false,
         };

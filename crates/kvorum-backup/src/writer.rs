@@ -81,6 +81,10 @@ pub trait Member: Send + Sync + 'static {
     fn bulletins(&self) -> Vec<Bytes> {
         Vec::new()
     }
+    /// The UUIDs of the clusters that a recovery has replaced with its own. It takes the location over from them.
+    fn predecessors(&self) -> Vec<u128> {
+        Vec::new()
+    }
     /// Keeps a number beyond a restart. It stands for the backup that has been begun.
     fn remember(&self, _backup: u128) {}
     /// That number.

@@ -2,6 +2,7 @@
 //! into a header or a URL.
 
 use std::collections::BTreeMap;
+use std::sync::OnceLock;
 
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use reqwest::Url;
@@ -17,6 +18,15 @@ const KEY_ID: &str = "AWS_ACCESS_KEY_ID";
 const SECRET: &str = "AWS_SECRET_ACCESS_KEY";
 const TOKEN_FILE: &str = "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE";
 
+static REPLACEMENT: OnceLock<Variables> = OnceLock::new();
+
+/// Makes all locations of this process use these variables `AWS_*` instead of its environment. Only the first call counts.
+///
+/// A command uses this to reach S3 as the member on its machine does.
+pub fn replace_variables(values: BTreeMap<String, String>) {
+    REPLACEMENT.get_or_init(|| Variables::new(values));
+}
+
 #[derive(Clone)]
 pub(super) struct Variables(BTreeMap<String, String>);
 
@@ -28,6 +38,9 @@ impl std::fmt::Debug for Variables {
 
 impl Variables {
     pub fn of_process() -> Variables {
+        if let Some(replacement) = REPLACEMENT.get() {
+            return replacement.clone();
+        }
         let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
         let all = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
         Variables::new(all.filter(|(name, _)| name.starts_with("AWS_")).collect())

@@ -4,6 +4,7 @@
 
 mod health;
 mod objects;
+mod succession;
 mod writers;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -131,6 +132,7 @@ impl Objects for Memory {
 #[derive(Default)]
 struct Cluster {
     uuid: u128,
+    predecessors: Vec<u128>,
     log: Vec<(Entry, Point)>,
     leader: u64,
     /// For some members, an entry that is damaged in their log.
@@ -242,6 +244,10 @@ impl Member for Modelled {
         let mut bulletins = self.1.lock().unwrap().bulletins.clone();
         bulletins.remove(&self.0);
         bulletins.into_values().collect()
+    }
+
+    fn predecessors(&self) -> Vec<u128> {
+        self.1.lock().unwrap().predecessors.clone()
     }
 
     fn remember(&self, backup: u128) {

@@ -62,7 +62,8 @@ impl Shipper {
     /// Does what is due. `wall_ms` is the wall clock at `now`.
     pub(crate) fn poll(&mut self, now: Instant, wall_ms: u64) {
         let last = self.shared.state().last_point;
-        let is_due = last.is_some() || self.due_at.is_none_or(|at| at <= now);
+        let is_due =
+            last.is_some() || self.due_at.is_none_or(|at| at <= now) || self.lookout.has_new_predecessors();
         let Some(standing) = self.shared.member.standing().filter(|_| is_due) else {
             return;
         };

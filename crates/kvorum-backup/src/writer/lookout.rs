@@ -11,7 +11,7 @@ use super::survey::{self, Comparison};
 use super::{Shared, Tick};
 use crate::archive::Head;
 use crate::notice::ANEW;
-use crate::{Archive, Error};
+use crate::{Archive, Error, succession};
 
 /// The writer's head may be absent for this time, while members take over or a lost one is replaced.
 const SHARING_PATIENCE: Duration = Duration::from_secs(8);
@@ -42,6 +42,8 @@ pub(super) struct Lookout {
     pub miss: Option<Miss>,
     /// Why the notice cannot be read. That is reported, but keeps no change from being stored.
     pub notice_error: Option<Error>,
+    /// The member's predecessors when the owner was last read.
+    predecessors: Vec<u128>,
     /// How long the last two reads of the head have taken.
     latencies: [Duration; 2],
     owner_read_at: Option<Instant>,
@@ -59,6 +61,7 @@ impl Lookout {
             is_own: false,
             miss: None,
             notice_error: None,
+            predecessors: Vec::new(),
             latencies: Default::default(),
             owner_read_at: None,
             head_read_at: None,
@@ -70,6 +73,11 @@ impl Lookout {
     pub fn expire(&mut self) {
         self.owner_read_at = None;
         self.head_read_at = None;
+    }
+
+    /// Whether a location that was refused may now be taken over. A member may learn of its recovery after its start.
+    pub fn has_new_predecessors(&self) -> bool {
+        self.archive.is_none() && self.predecessors != self.shared.member.predecessors()
     }
 
     /// How much longer than usual a living writer may be silent, because the location is slow. One step has up to six requests.
@@ -173,7 +181,15 @@ impl Lookout {
 
     fn open(&mut self, tick: &Tick) -> Result<(), Error> {
         let options = &self.shared.options;
-        self.archive = Archive::open_own(&options.location, options.key.clone(), tick.standing.cluster)?;
+        self.predecessors = self.shared.member.predecessors();
+        let open = || Archive::open_own(&options.location, options.key.clone(), tick.standing.cluster);
+        self.archive = match open() {
+            Err(Error::Refused(_)) if !self.predecessors.is_empty() => {
+                succession::succeed(options, &tick.standing, &self.predecessors)?;
+                open()?
+            }
+            opened => opened?,
+        };
         self.owner_read_at = Some(tick.now);
         if let Some(archive) = &self.archive {
             // The commands of 0.3.0 write no notice. Without this object, the backup only counts as unverified.

@@ -6,7 +6,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use kvorum_api::activity::now_ms;
-use kvorum_backup::{Archive, BaseReader, Key, Location, Plan, Point, Stop};
+use kvorum_backup::{Archive, BaseReader, Catalog, Key, Location, Plan, Point, Stop};
 use kvorum_options::MemberOptions;
 use kvorum_options::backup::BackupMoment;
 use tempfile::TempDir;
@@ -19,6 +19,9 @@ use super::{Error, ErrorKind, Progress, RestoreOptions, RestoreReport, SnapshotF
 const CLOCK_BEHIND: &str = "this machine's clock is behind the backup, so revisions of another restore may be used again; set the \
                             clock and restore again, or restart all clients";
 
+const BEFORE_RECOVERY: &str = "the recovered cluster has stored no full backup, so this is the last state before that recovery; it lacks \
+                               the later writes, and has those that the recovery discarded";
+
 /// A backup and a moment in it.
 pub struct Backup {
     pub(super) archive: Archive,
@@ -26,6 +29,7 @@ pub struct Backup {
     /// See [`kvorum_backup::Catalog::substitutes`].
     substitutes: Vec<Plan>,
     newest: Point,
+    term: Option<u64>,
     /// Set if the newest moment is wanted, and a hole cuts later changes off.
     hole_after: Option<Point>,
 }
@@ -54,14 +58,45 @@ pub fn open_backup_reporting(
 }
 
 impl Backup {
-    /// Finds the way to a moment. Blocks, as all other functions here do.
+    /// Finds the way to a moment, which may lie before a recovery. Blocks, as all other functions here do.
     ///
     /// # Errors
     /// The location has a takeover notice, or the moment is not kept. The message then says which ones are.
     pub fn new(archive: &Archive, at: BackupMoment) -> Result<Backup, Error> {
+        let mut catalog = archive.catalog_to_restore()?;
+        let mut newest = catalog.newest();
+        let mut found = Backup::in_catalog(archive, &catalog, at);
+        for earlier in archive.earlier() {
+            if found.is_ok() || !begins_after(&catalog, at) {
+                break;
+            }
+            catalog = earlier.catalog_to_restore()?;
+            newest = newest.or(catalog.newest());
+            if !catalog.spans().is_empty() {
+                found = Backup::in_catalog(&earlier, &catalog, at);
+            }
+        }
+
+        let mut backup = found?;
+        // The new revision must also be above those of the later clusters.
+        backup.newest = newest.unwrap_or_default();
+        if at == BackupMoment::Newest && backup.cluster() != archive.uuid() {
+            backup.plan.notes.push(BEFORE_RECOVERY.to_owned());
+        }
+        Ok(backup)
+    }
+
+    /// Like [`Backup::new`], but only among the moments since the last recovery.
+    ///
+    /// # Errors
+    /// As for [`Backup::new`].
+    pub fn within(archive: &Archive, at: BackupMoment) -> Result<Backup, Error> {
+        Backup::in_catalog(archive, &archive.catalog_to_restore()?, at)
+    }
+
+    fn in_catalog(archive: &Archive, catalog: &Catalog, at: BackupMoment) -> Result<Backup, Error> {
         let takeover = archive.check_takeover()?;
-        let catalog = archive.catalog_to_restore()?;
-        let mut plan = plan(&catalog, at)?;
+        let mut plan = plan(catalog, at)?;
         plan.notes.extend(takeover);
         Ok(Backup {
             archive: archive.clone(),
@@ -71,6 +106,7 @@ impl Backup {
                 .hole_after()
                 .filter(|_| matches!(at, BackupMoment::Newest)),
             newest: catalog.newest().unwrap_or_default(),
+            term: catalog.term(),
         })
     }
 
@@ -88,6 +124,7 @@ impl Backup {
             substitutes: Vec::new(),
             hole_after: catalog.hole_after(),
             newest: catalog.newest().unwrap_or_default(),
+            term: catalog.term(),
         };
         Ok(catalog
             .spans()
@@ -118,8 +155,29 @@ impl Backup {
             plan,
             substitutes: Vec::new(),
             newest: self.newest,
+            term: self.term,
             hole_after: None,
         }
+    }
+
+    /// The backup of the cluster that had this moment.
+    pub fn archive(&self) -> &Archive {
+        &self.archive
+    }
+
+    /// The UUID of that cluster.
+    pub fn cluster(&self) -> u128 {
+        self.archive.uuid()
+    }
+
+    /// The newest state that the location knows of, which may be that of a later cluster.
+    pub fn newest(&self) -> Point {
+        self.newest
+    }
+
+    /// The last Raft term that the backup of this moment's cluster has recorded.
+    pub fn term(&self) -> Option<u64> {
+        self.term
     }
 
     /// What the user should know about this moment, one line each.
@@ -295,6 +353,16 @@ impl Backup {
                 .map_err(|error| ErrorKind::Damaged.because(error))?
                 .hash,
         ))
+    }
+}
+
+/// Whether a moment can only be in the backup of an earlier cluster.
+fn begins_after(catalog: &Catalog, at: BackupMoment) -> bool {
+    let first = catalog.spans().first().map(kvorum_backup::Span::first);
+    match at {
+        BackupMoment::Revision(revision) => first.is_none_or(|first| revision < first.revision),
+        BackupMoment::Time(wall_ms) => first.is_none_or(|first| wall_ms < first.wall_ms),
+        _ => catalog.awaits_first_base(),
     }
 }
 

@@ -1,0 +1,106 @@
+//! A recovered cluster continues in its predecessor's location.
+
+use std::time::Duration;
+
+use super::{Memory, World};
+use crate::archive::OWNER;
+
+const KEY: Option<&str> = Some("the key of both clusters");
+
+/// A cluster that has written its backup for `seconds`, and keeps 100 s of it.
+fn running(memory: &Memory, uuid: u128, predecessors: &[u128], seconds: u64) -> World {
+    let mut world = World::new(memory, uuid, KEY);
+    world.cluster().predecessors = predecessors.to_vec();
+    world.options.keep = Duration::from_secs(100);
+    world.options.base_interval = Duration::from_secs(20);
+    world.start_all();
+    world.pass(seconds, 1);
+    world
+}
+
+fn objects_of(memory: &Memory, uuid: u128) -> Vec<String> {
+    memory.names(&format!("{uuid:032x}/"))
+}
+
+#[test]
+fn successor_takes_the_location_and_old_members_are_refused() {
+    let memory = Memory::default();
+    assert_eq!(memory.location().owner(), Ok(None));
+    let mut old = running(&memory, 1, &[], 20);
+    let stored = objects_of(&memory, 1);
+
+    let new = running(&memory, 2, &[1], 20);
+    new.check([15]);
+    assert_eq!(new.archive().predecessors(), [1]);
+    assert!(
+        new.archive().earlier()[0]
+            .catalog()
+            .unwrap()
+            .plan_revision(15)
+            .is_ok()
+    );
+
+    old.start_all();
+    old.pass(20, 1);
+    assert!(old.status(2).is_refused);
+    assert_eq!(objects_of(&memory, 1), stored);
+    assert_eq!(memory.location().owner(), Ok(Some(2)));
+}
+
+#[test]
+fn only_a_successor_of_the_present_owner_takes_the_location() {
+    let memory = Memory::default();
+    running(&memory, 1, &[], 20);
+    running(&memory, 2, &[1], 20);
+    let stored = memory.objects();
+    assert!(running(&memory, 3, &[], 20).status(2).is_refused);
+    assert!(running(&memory, 3, &[1], 20).status(2).is_refused);
+    assert_eq!(memory.objects(), stored);
+}
+
+#[test]
+fn succession_outlasts_an_outage_and_a_lost_owner() {
+    let memory = Memory::default();
+    running(&memory, 1, &[], 20);
+    memory.lock().is_full = true;
+    let mut new = running(&memory, 2, &[1], 5);
+    memory.lock().is_full = false;
+    new.pass(20, 1);
+
+    memory.lock().objects.remove(OWNER);
+    assert_eq!(new.archive().uuid(), 2);
+    new.pass(20, 1);
+    assert_eq!(memory.names(OWNER), [OWNER]);
+    assert_eq!(new.archive().predecessors(), [1]);
+    new.check([40]);
+}
+
+#[test]
+fn each_predecessor_is_kept_for_the_retention_after_its_replacement() {
+    let memory = Memory::default();
+    running(&memory, 1, &[], 20);
+    running(&memory, 2, &[1], 60);
+    let mut third = running(&memory, 3, &[2], 30);
+    let kept = || [1, 2].map(|uuid| !objects_of(&memory, uuid).is_empty());
+    assert_eq!(kept(), [true, true]);
+    third.pass(60, 1);
+    assert_eq!(kept(), [false, true]);
+    third.pass(40, 1);
+    assert_eq!(kept(), [false, false]);
+    assert_eq!(running(&memory, 4, &[3], 10).archive().predecessors(), [3]);
+}
+
+#[test]
+fn idle_cluster_counts_as_writing_only_with_a_leader() {
+    for is_quiet in [false, true] {
+        let mut world = World::new(&Memory::default(), 1, KEY);
+        world.cluster().is_upgraded = is_quiet;
+        world.cluster().has_bulletins = true;
+        world.pass(60, 0);
+        let archive = world.archive();
+        assert_eq!(archive.is_written_while(|| world.pass(1, 0)), Ok(true));
+        world.cluster().leader = 0;
+        world.pass(5, 0);
+        assert_eq!(archive.is_written_while(|| world.pass(1, 0)), Ok(false));
+    }
+}
