@@ -1,6 +1,8 @@
 //! `cert`: creates a certificate authority, and certificates for members and clients. It is for users without a public
 //! key infrastructure. Members and clients also work with certificates of other authorities.
 
+mod renewal;
+
 use std::fs::{self, Permissions};
 use std::io::Write;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
@@ -31,16 +33,20 @@ const DRIFT: Duration = Duration::from_secs(3600);
 /// Every member certificate includes these hosts, so that it is valid for local connections.
 const LOCAL: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
-/// Create certificates for members and clients
+/// Create and renew certificates for members and clients
 #[derive(Args)]
-#[command(before_help = example(&["kvorum cert member a --host 10.0.0.1", "kvorum cert client alice"]))]
+#[command(before_help = example(&["kvorum cert member a --host 10.0.0.1", "kvorum cert client alice", "kvorum cert --replace"]))]
+#[command(args_conflicts_with_subcommands = true, arg_required_else_help = true)]
 #[command(
     after_help = "The first run also creates a certificate authority (CA): ca.crt, which all members and clients need, \
-                        and ca.key, which signs certificates. Keep ca.key on one safe machine."
+                        and ca.key, which signs certificates. Keep ca.key on one safe machine. Without a command, --replace renews \
+                        the certificates of all members and clients in the directory."
 )]
 pub struct CertArgs {
     #[command(subcommand)]
-    what: CertCommand,
+    what: Option<CertCommand>,
+    #[command(flatten)]
+    all: Files,
 }
 
 #[derive(Subcommand)]
@@ -81,6 +87,12 @@ struct Files {
     days: Option<u32>,
 }
 
+impl Files {
+    fn validity(&self) -> Duration {
+        self.days.map_or(self.valid, |days| days * DAY)
+    }
+}
+
 /// A bare number means seconds, and is refused because its author means days.
 fn parse_validity(text: &str) -> Result<Duration, String> {
     let valid = parse_duration(text)?;
@@ -93,13 +105,19 @@ fn parse_validity(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// Writes a certificate and its key.
+/// Writes a certificate and its key, or renews all of them.
 ///
 /// # Errors
 /// The certificate or its key exists and `--replace` is not set, or a file cannot be written.
 pub fn run(args: &CertArgs) -> Result<(), Failure> {
     let made = match &args.what {
-        CertCommand::Member { name, host, files } => {
+        None if args.all.replace => return renewal::renew_all(&args.all),
+        None => {
+            return Err(Failure::usage(
+                "name a `member` or a `client`, or renew all certificates with --replace",
+            ));
+        }
+        Some(CertCommand::Member { name, host, files }) => {
             let hosts = match checked(host)? {
                 none if none.is_empty() => (former_hosts(files, name)).map_err(|why| {
                     Failure::error(why).advise("name the member's hosts with --host HOST,...")
@@ -114,11 +132,7 @@ pub fn run(args: &CertArgs) -> Result<(), Failure> {
             }
             made
         }
-        CertCommand::Client { user, files } => {
-            let mut params = CertificateParams::default();
-            params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-            create_and_compare(files, user, params, &[])?
-        }
+        Some(CertCommand::Client { user, files }) => create_and_compare(files, user, of_client(), &[])?,
     };
     for path in made {
         println!("{}", path.display());
@@ -197,6 +211,12 @@ fn checked(hosts: &[String]) -> Result<Vec<String>, Failure> {
     Ok(hosts.iter().map(|host| host.trim().to_owned()).collect())
 }
 
+fn of_client() -> CertificateParams {
+    let mut params = CertificateParams::default();
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+    params
+}
+
 fn of_member(hosts: &[String]) -> Result<CertificateParams, Failure> {
     let mut hosts = [hosts, &LOCAL.map(str::to_owned)].concat();
     hosts.sort_unstable();
@@ -221,7 +241,7 @@ fn create(files: &Files, name: &str, params: CertificateParams) -> Result<Vec<Pa
     }
     let mut made = Vec::new();
     let authority = authority(&files.dir, &mut made)?;
-    let mut params = valid_for(files.days.map_or(files.valid, |days| days * DAY), params, name);
+    let mut params = valid_for(files.validity(), params, name);
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.use_authority_key_identifier_extension = true;
     let key = KeyPair::generate().map_err(failed)?;
