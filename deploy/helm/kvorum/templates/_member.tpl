@@ -1,3 +1,70 @@
+{{/* The flags of `serve`, as a list. Takes root and token. */}}
+{{- define "kvorum.memberFlags" -}}
+{{- $token := .token -}}
+{{- with $root := .root -}}
+{{- $domain := include "kvorum.domain" . -}}
+{{- $clientTls := include "kvorum.clientSecret" . -}}
+- --name=$(POD_NAME)
+- --data-dir=/data/kvorum
+- --discover={{ $domain }}:2380
+- --cluster-size=$(CLUSTER_SIZE)
+- --cluster-token={{ $token }}
+- --listen-client=*:2379
+- --listen-peer=*:2380
+- --listen-metrics=*:2381
+- --peer-cert-file=/tls/peer/tls.crt
+- --peer-key-file=/tls/peer/tls.key
+- --peer-trusted-ca-file=/tls/peer/ca.crt
+# A shared issuer also signs certificates of others.
+- --peer-cert-allowed-hostname=*.{{ $domain }}
+{{- if $clientTls }}
+- --cert-file=/tls/client/tls.crt
+- --key-file=/tls/client/tls.key
+{{- if .Values.tls.client.requireCertificate }}
+- --trusted-ca-file=/tls/client/ca.crt
+- --client-cert-auth
+{{- end }}
+{{- else }}
+- --allow-plaintext-clients
+{{- end }}
+{{- with .Values.leaders.preferred }}
+- --preferred-leaders={{ include "kvorum.memberNames" (list $root .) }}
+{{- end }}
+{{- with .Values.leaders.lastResort }}
+- --last-resort-leaders={{ include "kvorum.memberNames" (list $root .) }}
+{{- end }}
+{{- with .Values.initialSnapshot.path }}
+- {{ printf "--initial-snapshot=/snapshot/%s" . | quote }}
+{{- with int64 $root.Values.initialSnapshot.revisionBump }}
+- --initial-revision-bump={{ . }}
+{{- end }}
+{{- end }}
+{{- include "kvorum.backupArgs" . }}
+{{- include "kvorum.standbyArgs" . }}
+{{- include "kvorum.settingsArgs" . }}
+{{- end }}
+{{- end }}
+
+{{/*
+The same settings as variables, because `kubectl exec POD -- kvorum recover` cannot see the member's flags. They come
+last, so that their $(REFERENCES) resolve, and leave out the names that the pod has already. Takes root and flags.
+*/}}
+{{- define "kvorum.flagsAsEnv" -}}
+{{- $values := dict }}
+{{- range fromYamlArray .flags }}
+{{- $parts := trimPrefix "--" . | splitn "=" 2 }}
+{{- $name := printf "KVORUM_%s" $parts._0 | replace "-" "_" | upper }}
+{{- $_ := set $values $name (append (get $values $name | default list) (ternary $parts._1 "true" (contains "=" .))) }}
+{{- end }}
+{{- $own := print (include "kvorum.backupEnv" .root) (include "kvorum.standbyEnv" .root) | fromYamlArray }}
+{{- range concat $own (.root.Values.extraEnv | default list) }}
+{{- $_ := unset $values .name }}
+{{- end }}
+{{- range $name, $list := $values }}
+- {name: {{ $name }}, value: {{ join "," $list | quote }}}
+{{- end }}
+{{- end }}
+
 {{/* The pod of a member. Takes root and token. */}}
 {{- define "kvorum.memberPod" -}}
 {{- $token := .token -}}
@@ -5,6 +72,7 @@
 {{- $name := include "kvorum.fullname" . -}}
 {{- $domain := include "kvorum.domain" . -}}
 {{- $clientTls := include "kvorum.clientSecret" . -}}
+{{- $flags := include "kvorum.memberFlags" (dict "root" . "token" $token) -}}
 {{- $storage := .Values.storage -}}
 metadata:
   labels:
@@ -37,44 +105,7 @@ spec:
       {{- include "kvorum.container" . | nindent 6 }}
       args:
         - serve
-        - --name=$(POD_NAME)
-        - --data-dir=/data/kvorum
-        - --discover={{ $domain }}:2380
-        - --cluster-size=$(CLUSTER_SIZE)
-        - --cluster-token={{ $token }}
-        - --listen-client=*:2379
-        - --listen-peer=*:2380
-        - --listen-metrics=*:2381
-        - --peer-cert-file=/tls/peer/tls.crt
-        - --peer-key-file=/tls/peer/tls.key
-        - --peer-trusted-ca-file=/tls/peer/ca.crt
-        # A shared issuer also signs certificates of others.
-        - --peer-cert-allowed-hostname=*.{{ $domain }}
-        {{- if $clientTls }}
-        - --cert-file=/tls/client/tls.crt
-        - --key-file=/tls/client/tls.key
-        {{- if .Values.tls.client.requireCertificate }}
-        - --trusted-ca-file=/tls/client/ca.crt
-        - --client-cert-auth
-        {{- end }}
-        {{- else }}
-        - --allow-plaintext-clients
-        {{- end }}
-        {{- with .Values.leaders.preferred }}
-        - --preferred-leaders={{ include "kvorum.memberNames" (list $root .) }}
-        {{- end }}
-        {{- with .Values.leaders.lastResort }}
-        - --last-resort-leaders={{ include "kvorum.memberNames" (list $root .) }}
-        {{- end }}
-        {{- with .Values.initialSnapshot.path }}
-        - {{ printf "--initial-snapshot=/snapshot/%s" . | quote }}
-        {{- with int64 $root.Values.initialSnapshot.revisionBump }}
-        - --initial-revision-bump={{ . }}
-        {{- end }}
-        {{- end }}
-        {{- include "kvorum.backupArgs" . | indent 8 }}
-        {{- include "kvorum.standbyArgs" . | indent 8 }}
-        {{- include "kvorum.settingsArgs" . | indent 8 }}
+        {{- $flags | nindent 8 }}
       {{- with .Values.backup.s3.existingSecret }}
       envFrom:
         - secretRef: {name: {{ quote . }}}
@@ -95,6 +126,7 @@ spec:
         {{- with .Values.extraEnv }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
+        {{- include "kvorum.flagsAsEnv" (dict "root" . "flags" $flags) | indent 8 }}
       ports:
         - {name: client, containerPort: 2379}
         - {name: peer, containerPort: 2380}
