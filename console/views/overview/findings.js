@@ -3,6 +3,10 @@
 import { html } from "../../ui/html.js";
 import { Card, badge, notice, withCode } from "../../ui/parts.js";
 
+const WHERE_TO_RUN =
+  "Give each kvorum command this cluster's `--context` or `--endpoints`, " +
+  "except those that use a machine's own files: `recover`, `restore`, `serve` and `cert`.";
+
 /** @param {{ checkup: typeof import("../../api/messages.js").Checkup }} props */
 export function Findings({ checkup }) {
   const { findings } = checkup;
@@ -27,7 +31,7 @@ export function Findings({ checkup }) {
           </li>`)}
       </ul>
       <p class="note">
-        This is the view of ${viewer}. ${withCode("Give each command this cluster's `--context` or `--endpoints`.")}
+        This is the view of ${viewer}. ${withCode(WHERE_TO_RUN)}
       </p>
     <//>`;
 }

@@ -6,6 +6,7 @@
 use std::sync::OnceLock;
 
 use crate::escape::shell_word;
+use crate::member_settings;
 
 const PROGRAM: &str = "kvorum";
 
@@ -24,11 +25,20 @@ pub(crate) fn set_connection(words: impl FnOnce() -> Vec<String>) {
 
 /// A command line for the caller's cluster.
 pub fn command(line: &str) -> String {
-    match (DEFINITION.get(), CONNECTION.get()) {
-        (Some(definition), Some(words)) if !words.is_empty() && lacks_connection(line, &definition()) => {
-            format!("{line} {}", words.join(" "))
-        }
-        _ => line.to_owned(),
+    let (Some(definition), Some(words)) = (DEFINITION.get(), CONNECTION.get()) else {
+        return line.to_owned();
+    };
+    let program = definition();
+    if let Some(settings) = member_settings::in_use()
+        && let Some((command, _)) = unbound_command(line, &program)
+        // The `--config` of `serve` belongs to the member that is to be started.
+        && has_option(command, "config") && !has_option(command, "listen-peer")
+    {
+        return settings.suggest(line, command, words);
+    }
+    match !words.is_empty() && lacks_connection(line, &program) {
+        true => format!("{line} {}", words.join(" ")),
+        false => line.to_owned(),
     }
 }
 
@@ -88,22 +98,40 @@ fn with_commands(text: &str, command: impl Fn(&str) -> String) -> String {
 
 /// Whether a line runs a command that connects to a cluster, and does not say to which.
 fn lacks_connection(line: &str, program: &clap::Command) -> bool {
-    let words: Vec<&str> = line.split(' ').collect();
-    let is_complete = |word: &&str| ["--endpoints", "--context", "--help", "--"].contains(word);
-    if words[0] != PROGRAM || words.iter().any(is_complete) {
-        return false;
+    unbound_command(line, program).is_some_and(|(command, next)| {
+        let takes_location = command
+            .get_positionals()
+            .any(|argument| argument.get_id() == "location");
+        let has_location = takes_location && next.is_some_and(|word| !word.starts_with('-'));
+        has_option(command, "context") && !has_location
+    })
+}
+
+/// The command that a line runs, and the word after its name. `None` if the line names its cluster, or runs another program.
+fn unbound_command<'a>(
+    line: &'a str,
+    program: &'a clap::Command,
+) -> Option<(&'a clap::Command, Option<&'a str>)> {
+    let mut words = line.split(' ');
+    let is_complete = |word: &str| ["--endpoints", "--context", "--config", "--help", "--"].contains(&word);
+    if words.next() != Some(PROGRAM) || words.clone().any(is_complete) {
+        return None;
     }
 
     let mut command = program;
-    for word in &words[1..] {
+    for word in words {
         match command.find_subcommand(word) {
             Some(inner) => command = inner,
-            None => break,
+            None => return Some((command, Some(word))),
         }
     }
+    Some((command, None))
+}
+
+pub(crate) fn has_option(command: &clap::Command, long: &str) -> bool {
     command
         .get_arguments()
-        .any(|option| option.get_long() == Some("context"))
+        .any(|option| option.get_long() == Some(long))
 }
 
 mod older {

@@ -16,7 +16,8 @@ use crate::units::{format_duration, parse_bool, parse_duration};
 
 /// How long a command waits for a response before it prints the reason for the delay.
 const NOTICE_DELAY: Duration = Duration::from_secs(1);
-const DEFAULT_ENDPOINT: &str = "127.0.0.1:2379";
+/// The address that a command uses if nothing names another.
+pub const DEFAULT_ENDPOINT: &str = "127.0.0.1:2379";
 
 /// Output format of results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

@@ -123,7 +123,8 @@ impl Failure {
     /// Prints the error and returns the exit code.
     pub fn report(&self) -> ExitCode {
         if !self.message.is_empty() {
-            print_error(&(crate::advice::text(&self.to_string()) + &crate::context::remark()));
+            let remark = crate::context::remark() + &crate::member_settings::remark(&self.message);
+            print_error(&(crate::advice::text(&self.to_string()) + &remark));
         }
         ExitCode::from(self.of_command.unwrap_or(self.code as u8))
     }

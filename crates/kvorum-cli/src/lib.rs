@@ -17,6 +17,7 @@ pub mod escape;
 pub mod failure;
 pub mod help;
 pub mod job;
+pub mod member_settings;
 pub mod moment;
 pub mod new_file;
 pub mod outage;

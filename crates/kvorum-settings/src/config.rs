@@ -14,6 +14,7 @@
 pub mod auth_token;
 pub(crate) mod env;
 mod file;
+pub mod installed;
 pub mod memory;
 mod settings;
 

@@ -6,7 +6,7 @@
 
 mod dist_kv;
 mod dist_kv_names;
-mod env_file;
+pub(crate) mod env_file;
 mod host;
 mod raft_kv;
 mod raft_kv_store;

@@ -10,6 +10,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{CommandFactory, FromArgMatches, Parser};
 use kvorum_cli::failure::{self, Code, Failure};
 use kvorum_commands::commands::context;
+use kvorum_commands::local;
 use kvorum_mvcc::FEATURE_LEVEL;
 
 use crate::arguments;
@@ -43,7 +44,7 @@ pub fn version() -> &'static str {
 
 /// The commands with their options and examples. Unlike [`definition`], it names each variable, even an empty one.
 fn commands() -> clap::Command {
-    context::with_option(Cli::command())
+    local::with_option(context::with_option(Cli::command()))
 }
 
 /// The definition of the command line, with its help.
@@ -84,7 +85,7 @@ fn overview(command: &clap::Command) -> String {
     text + failure::HELP
 }
 
-/// Parses the command line, and completes it with its context. Prints help and version itself.
+/// Parses the command line, and completes it with its context or the member's settings. Prints help and version itself.
 ///
 /// # Errors
 /// The exit code: success after help or version, else that of a usage error, which is already printed.
@@ -99,7 +100,7 @@ pub fn parse(args: Vec<OsString>) -> Result<Command, ExitCode> {
         (args, parsed) = (shorter, Ok(matches));
     }
     if let Ok(matches) = &parsed {
-        let completed = context::complete_arguments(&definition, matches, &args);
+        let completed = local::complete_arguments(&definition, matches, &args);
         if let Some(completed) = completed.map_err(|failure| failure.report())? {
             parsed = definition.try_get_matches_from_mut(completed);
         }
@@ -172,6 +173,7 @@ fn one_line(rendered: &str, args: &[OsString]) -> String {
 
 #[cfg(test)]
 mod tests {
+    mod advice;
     mod grammar;
     mod reference;
 

@@ -1,4 +1,4 @@
-//! `backup` lists and verifies a backup. It needs the location, and no cluster.
+//! `backup` lists and verifies a backup. It needs a cluster only if it must ask for the location.
 
 use std::path::PathBuf;
 
@@ -7,7 +7,7 @@ use kvorum_backup::{Archive, Location, Point};
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
 use kvorum_cli::moment::{self, Moment, format_time};
-use kvorum_cli::progress;
+use kvorum_cli::{escape, progress};
 use kvorum_client::proto::v1::BackupStatus;
 use kvorum_options::MemberOptions;
 use kvorum_options::backup::BackupMoment;
@@ -19,16 +19,16 @@ use serde_json::{Value, json};
 use crate::commands::restore::{self, MemberArgs, SkipArgs};
 use crate::commands::snapshot::{self, FileFormat};
 use crate::inspect::words::{count, size};
-use crate::{Format, Output};
+use crate::{ClientArgs, Format, Output, TIMEOUT, run_client};
 
 /// List and verify the backup that members write continuously
 #[derive(Args)]
 #[command(before_help = example(&[
-    "kvorum backup list s3://backups/kvorum",
-    "kvorum backup verify /mnt/backup",
+    "kvorum backup list",
+    "kvorum backup verify s3://backups/kvorum",
 ]))]
 #[command(
-    after_help = "`kvorum restore` makes a new cluster from a backup, and `kvorum undo --from` brings single keys back."
+    after_help = "`kvorum recover` restores the cluster from its backup, `kvorum restore` makes a copy, and `kvorum undo --from` brings single keys back."
 )]
 pub struct BackupArgs {
     #[command(subcommand)]
@@ -53,24 +53,23 @@ enum Action {
 
 #[derive(Args)]
 struct BaseArgs {
-    /// The directory or s3://BUCKET/PREFIX that the members have in --backup-to
-    location: String,
-    #[command(flatten)]
-    key: KeyArgs,
     /// Begin a new backup in a location from which the old one has vanished
     #[arg(long)]
     anew: bool,
+    #[command(flatten)]
+    source: SourceArgs,
 }
 
+// Flatten this last: the headings of the client options apply to all arguments after them.
 #[derive(Args)]
 struct SourceArgs {
-    /// The directory or s3://BUCKET/PREFIX that the members have in --backup-to
-    location: String,
+    /// The directory or s3://BUCKET/PREFIX that the members have in --backup-to [default: that of the member on this machine, or
+    /// of the cluster]
+    location: Option<String>,
     #[command(flatten)]
     key: KeyArgs,
-    /// Output format
-    #[arg(short, long, value_enum, default_value_t = Format::Text)]
-    output: Format,
+    #[command(flatten)]
+    client: ClientArgs,
 }
 
 #[derive(Args)]
@@ -90,8 +89,6 @@ pub(crate) struct TakeoverArgs {
 #[derive(Args)]
 struct VerifyArgs {
     #[command(flatten)]
-    source: SourceArgs,
-    #[command(flatten)]
     takeover: TakeoverArgs,
     /// Verify this point in time instead of the latest
     #[arg(long, value_name = "MOMENT", value_parser = moment::parse)]
@@ -104,12 +101,13 @@ struct VerifyArgs {
     scratch: Option<PathBuf>,
     #[command(flatten)]
     skip: SkipArgs,
+    #[command(flatten)]
+    source: SourceArgs,
 }
 
 #[derive(Args)]
+#[command(mut_arg("location", |location| location.required(true)))]
 struct RestoreArgs {
-    #[command(flatten)]
-    source: SourceArgs,
     #[command(flatten)]
     takeover: TakeoverArgs,
     /// Time or revision to restore [default: the newest]
@@ -134,6 +132,8 @@ struct RestoreArgs {
     format: Option<FileFormat>,
     #[command(flatten)]
     skip: SkipArgs,
+    #[command(flatten)]
+    source: SourceArgs,
 }
 
 /// Runs a `backup` command.
@@ -171,18 +171,45 @@ impl TakeoverArgs {
 
 impl SourceArgs {
     fn open(&self) -> Result<Archive, Failure> {
-        if self.output == Format::Raw {
+        if self.client.output == Format::Raw {
             return Err(Failure::usage(
                 "--output raw is for `get` and `ls`; use text or json",
             ));
         }
-        self.key.open(&self.location)
+        self.key.open(&self.location()?)
+    }
+
+    /// The given location, or else the one that the cluster reports.
+    fn location(&self) -> Result<String, Failure> {
+        if let Some(location) = &self.location {
+            return Ok(location.clone());
+        }
+        let mut location = String::new();
+        let asked = run_client(self.client.clone(), async {
+            let client = self.client.client(TIMEOUT)?;
+            client.accept_status_login();
+            location = client.inspect().backup().await?.location;
+            Ok(())
+        });
+        asked.map_err(|failure| {
+            failure.context("no location was given, and the cluster cannot be asked for it")
+        })?;
+        if location.is_empty() {
+            return Err(Failure::error(
+                "the cluster has no continuous backup; give a location, or set --backup-to on all members",
+            ));
+        }
+        eprintln!(
+            "using the cluster's backup in {}",
+            escape::line(location.as_bytes())
+        );
+        Ok(location)
     }
 
     /// Prints the JSON, or else the lines.
     fn print(&self, value: &Value, lines: &[String]) -> Result<(), Failure> {
         let mut out = Output::start();
-        match self.output {
+        match self.client.output {
             Format::Json => out.json(value)?,
             _ => lines.iter().try_for_each(|line| out.line(line.as_bytes()))?,
         }
@@ -192,13 +219,25 @@ impl SourceArgs {
 
 /// Finds a moment, and prints what the user should know about it. A time ago counts from this machine's clock.
 pub(crate) fn find(archive: &Archive, at: Option<Moment>) -> Result<Backup, Failure> {
-    let at = match at {
+    Backup::new(archive, moment_of(at))
+        .inspect(warn_of_notes)
+        .map_err(failure)
+}
+
+/// Like [`find`], for commands that follow the changes from that moment on. No changes lead across a recovery.
+pub(crate) fn find_within(archive: &Archive, at: Moment) -> Result<Backup, Failure> {
+    Backup::within(archive, moment_of(Some(at)))
+        .inspect(warn_of_notes)
+        .map_err(failure)
+}
+
+fn moment_of(at: Option<Moment>) -> BackupMoment {
+    match at {
         Some(Moment::Revision(revision)) => BackupMoment::Revision(revision),
         Some(Moment::Time(ms)) => BackupMoment::Time(ms),
         Some(Moment::Ago(ms @ 1..)) => BackupMoment::Time(kvorum_api::activity::now_ms().saturating_sub(ms)),
         _ => BackupMoment::Newest,
-    };
-    Backup::new(archive, at).inspect(warn_of_notes).map_err(failure)
+    }
 }
 
 fn warn_of_notes(source: &Backup) {
@@ -233,6 +272,20 @@ fn list(args: &SourceArgs) -> Result<(), Failure> {
         archive.verified_ms().map_err(failure)?,
     );
     let (mut lines, mut spans, mut gaps) = (Vec::new(), Vec::new(), Vec::new());
+    let mut bytes = catalog.bytes();
+    let mut earlier_spans = Vec::new();
+    for earlier in archive.earlier().iter().rev() {
+        let catalog = earlier.catalog_to_restore().map_err(failure)?;
+        bytes += catalog.bytes();
+        for span in catalog.spans() {
+            lines.push(format!("kept     {span}, before a recovery"));
+            earlier_spans.push(json!({
+                "cluster_uuid": earlier.cluster(),
+                "first": point_json(&span.first()),
+                "last": point_json(&span.last()),
+            }));
+        }
+    }
     for span in catalog.spans() {
         let bases: Vec<Value> = span.bases().map(|base| point_json(&base)).collect();
         lines.push(format!(
@@ -248,19 +301,27 @@ fn list(args: &SourceArgs) -> Result<(), Failure> {
         }
     }
     if spans.is_empty() {
-        lines.push("Nothing can be restored: there is no complete full backup.".to_owned());
+        let since = if earlier_spans.is_empty() {
+            ""
+        } else {
+            " since the last recovery"
+        };
+        lines.push(format!(
+            "Nothing{since} can be restored: there is no complete full backup."
+        ));
     }
     let takeover = archive.takeover().map_err(failure)?;
     lines.extend(takeover.iter().map(|histories| format!("NOTICE   {histories}")));
     let verified = verified_ms.map_or("never verified".to_owned(), |ms| {
         format!("last verified {}", format_time(ms))
     });
-    lines.push(format!("{}, {verified}", size(catalog.bytes())));
+    lines.push(format!("{}, {verified}", size(bytes)));
     let value = json!({
         "cluster_uuid": archive.cluster(),
-        "bytes": catalog.bytes(),
+        "bytes": bytes,
         "verified_ms": verified_ms,
         "spans": spans,
+        "earlier_spans": earlier_spans,
         "gaps": gaps,
         "takeover": takeover,
     });
@@ -269,13 +330,14 @@ fn list(args: &SourceArgs) -> Result<(), Failure> {
 
 fn ask_for_base(args: &BaseArgs) -> Result<(), Failure> {
     let asked = match args.anew {
-        true => Location::open(&args.location, None).and_then(|location| location.allow_new_backup()),
-        false => args.key.open(&args.location)?.ask_for_base(),
+        true => {
+            Location::open(&args.source.location()?, None).and_then(|location| location.allow_new_backup())
+        }
+        false => args.source.open()?.ask_for_base(),
     };
     asked.map_err(failure)?;
-    let mut out = Output::start();
-    out.line(b"requested a full backup; running members begin it within 20 s, and `kvorum backup list` shows it when it is stored")?;
-    out.end()
+    let line = "requested a full backup; running members begin it within 20 s, and `kvorum backup list` shows it when it is stored";
+    args.source.print(&json!({"requested": true}), &[line.to_owned()])
 }
 
 fn clear_notice(args: &SourceArgs) -> Result<(), Failure> {
@@ -342,7 +404,7 @@ fn verify_moments(args: &VerifyArgs, archive: &Archive, options: &MemberOptions)
         Some(_) => vec![find(archive, args.at)?],
         None if args.all => Backup::all(archive).map_err(lost)?,
         None => vec![
-            Backup::new(archive, BackupMoment::Newest)
+            Backup::within(archive, BackupMoment::Newest)
                 .inspect(warn_of_notes)
                 .map_err(lost)?,
         ],
@@ -370,7 +432,7 @@ fn verify_moments(args: &VerifyArgs, archive: &Archive, options: &MemberOptions)
 
 fn restore(args: &RestoreArgs) -> Result<(), Failure> {
     let open = || args.source.open().map(|archive| args.takeover.apply(archive));
-    let (options, is_json) = (args.skip.options()?, args.source.output == Format::Json);
+    let (options, is_json) = (args.skip.options()?, args.source.client.json());
     let Some(data_dir) = &args.data_dir else {
         let file = args
             .file

@@ -16,7 +16,7 @@ use kvorum_cli::password::{UserArg, parse_user};
 use kvorum_client::TlsOptions;
 use serde_json::json;
 
-pub(crate) use self::choice::{OPTION, innermost};
+pub(crate) use self::choice::{Line, OPTION, innermost, words};
 pub use self::choice::{complete_arguments, with_option};
 use self::file::{Context, Contexts};
 use crate::{Format, Identity, Output, TIMEOUT, block_on, table};

@@ -62,6 +62,7 @@ async fn execute(args: DoctorArgs) -> Result<(), Failure> {
     }
 
     let viewer = (!viewers.is_empty()).then(|| viewers.join(" and "));
+    findings.extend(crate::expiry::finding(&(&args.client.tls).into(), &members));
     let all = findings.len();
     findings.retain(|finding| !args.ignore.contains(&finding.code));
     print(&args.client, viewer, &members, &findings, all - findings.len())?;

@@ -1,6 +1,7 @@
 //! `status`: shows the state of the members. Each member reports its own state.
 
 pub(crate) mod sites;
+mod spare;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -21,6 +22,7 @@ use kvorum_metrics::rounded_size;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
+use crate::expiry::{self, Expiry};
 use crate::member_text::id;
 use crate::table::aligned;
 use crate::{ClientArgs, Identity, Output, block_on};
@@ -46,6 +48,9 @@ pub struct StatusArgs {
     /// Show the given endpoints only, not all members
     #[arg(long)]
     only: bool,
+    /// Succeed only if the other members keep a quorum while this member stops [default: the member at the only endpoint]
+    #[arg(long, value_name = "NAME", conflicts_with = "only")]
+    can_stop: Option<Option<String>>,
     #[command(flatten)]
     pub client: ClientArgs,
 }
@@ -186,6 +191,26 @@ async fn backups(answers: &[Answer], clients: &[Client]) -> Vec<(usize, v1::Back
         .collect()
 }
 
+/// The certificate that expires first. `None` unless all members answer: a checkup would wait for the others, and lack their dates.
+async fn earliest_expiry(answers: &[Answer], clients: &[Client], identity: &Identity) -> Option<Expiry> {
+    let is_connected = |answer: &Answer| answer.status.as_ref().is_ok_and(|status| status.majority_contact);
+    if !answers.iter().all(is_connected) || !other_members(answers).is_empty() {
+        return None;
+    }
+    let mut members = Vec::new();
+    for cluster in sites::clusters(answers) {
+        members.extend(
+            clients[*cluster.first()?]
+                .inspect()
+                .current_checkup()
+                .await
+                .ok()?
+                .members,
+        );
+    }
+    expiry::earliest(&identity.tls, &members)
+}
+
 /// Prints one view of the backup, from the answers whose position `is_included`. Each site has its own backup.
 fn print_backup(
     out: &mut Output,
@@ -221,6 +246,11 @@ pub(crate) async fn execute(args: StatusArgs) -> Result<(), Failure> {
     let timeout = args.client.timeout.unwrap_or(ONE_TIMEOUT);
     // Creating a client also checks the format of the endpoints.
     let endpoints = args.client.client(timeout)?.endpoints();
+    if args.can_stop == Some(None) && endpoints.len() > 1 {
+        return Err(Failure::usage(
+            "--can-stop needs the name of a member, because there are several endpoints",
+        ));
+    }
     let identity = args.client.identity()?;
     let asked = ask_with_clients(endpoints, &identity, timeout).await?;
     let (mut answers, mut clients): (Vec<Answer>, Vec<Client>) = asked.into_iter().unzip();
@@ -246,6 +276,7 @@ pub(crate) async fn execute(args: StatusArgs) -> Result<(), Failure> {
         true => standby(&answers, &clients).await,
     };
     let backups = backups(&answers, &clients).await;
+    let expiry = earliest_expiry(&answers, &clients, &identity).await;
     confirm_lag(&mut answers, clients, &commits).await;
     let mut out = Output::start();
     if args.client.json() {
@@ -258,6 +289,9 @@ pub(crate) async fn execute(args: StatusArgs) -> Result<(), Failure> {
         }
         for (position, backup) in &backups {
             lines[*position]["backup"] = crate::commands::backup::to_json(backup);
+        }
+        if let Some(expiry) = &expiry {
+            lines[0]["first_certificate"] = json!({"name": expiry.place, "expires_ms": expiry.at_ms});
         }
         out.json(&lines)?;
     } else {
@@ -280,6 +314,9 @@ pub(crate) async fn execute(args: StatusArgs) -> Result<(), Failure> {
         if sites.is_empty() {
             print_backup(&mut out, &backups, |_| true)?;
         }
+        if let Some(expiry) = &expiry {
+            out.line(expiry.describe().as_bytes())?;
+        }
     }
     out.end()?;
     if let Some(clusters) = sites::unrelated_clusters(&answers, &sites) {
@@ -293,6 +330,11 @@ pub(crate) async fn execute(args: StatusArgs) -> Result<(), Failure> {
             Code::Unavailable,
             format!("{difference}; run `kvorum doctor`"),
         ));
+    }
+    if let Some(name) = &args.can_stop {
+        let verdict = spare::check(name.as_deref(), &answers, &commits);
+        eprintln!("{}", verdict.map_err(|why| Failure::new(Code::Unavailable, why))?);
+        return Ok(());
     }
     let failed = |answer: &Answer| answer.status.is_err();
     if answers.iter().any(failed) {

@@ -187,7 +187,7 @@ impl Rebuilder {
                 Fetched::Nothing(reasons) => {
                     show(&format!(
                         "no healthy peer can send a snapshot ({reasons}), so it changes nothing and keeps asking: start \
-                         the other members, or restore the cluster from a backup with `kvorum restore` if none is healthy"
+                         the other members, or restore the cluster from a backup with `kvorum recover` if none is healthy"
                     ));
                     PAUSE_MAX.min(pause * 2)
                 }

@@ -189,6 +189,7 @@ impl Cluster<'_> {
             .count();
         let own = self.names(|report| id(report) == self.own_id);
         let lost = self.names(|report| conditions::has(report, Condition::FilesLost));
+        let without_quorum = self.advice_without_quorum();
         let (cause, advice) = match 2 * up > all {
             _ if !lost.is_empty() => (
                 format!("A member that has lost its files does not vote: {lost}."),
@@ -203,18 +204,28 @@ impl Cluster<'_> {
                     "{own} reaches only {up} of {all} voters, itself included, and a leader needs {}. If the others run, they may have one without it.",
                     all / 2 + 1
                 ),
-                match self.wanted {
-                    Some(_) => {
-                        "Start the missing members, or repair the network. Running members log what they are waiting for."
-                    }
-                    None => {
-                        "Start the missing members, or repair the network. If they are lost for good, see `kvorum restore --help`."
-                    }
-                },
+                without_quorum.as_str(),
             ),
         };
         let problem = format!("{own} finds no leader, so writes and linearizable reads fail there.");
         finding("no-leader", Critical, [&problem, &cause, advice, "kvorum status"])
+    }
+
+    fn advice_without_quorum(&self) -> String {
+        let waiting = self
+            .wanted
+            .map_or("", |_| " Running members log what they are waiting for.");
+        let source = match self.reports.iter().find_map(|report| report.backup.as_ref()) {
+            Some(backup) => format!(
+                "the newer of the surviving data and the backup in {}",
+                backup.location
+            ),
+            None => "the surviving data, which may lack the latest writes".to_owned(),
+        };
+        format!(
+            "Start the missing members, or repair the network.{waiting} If their data is lost, run `kvorum recover` on a member's \
+             machine. It continues from {source}."
+        )
     }
 
     fn member_down(&self, report: &MemberReport) -> Option<Finding> {
@@ -340,7 +351,7 @@ impl Cluster<'_> {
         let texts = [
             &format!("A certificate of {} {when}: {}.", name(report), first.name),
             "New connections fail once a certificate has expired.",
-            "Replace the file. The member reads it again without a restart.",
+            "Replace the file. The member reads it again without a restart. On the machine with its CA, `kvorum cert --replace` renews the certificates of all members and clients.",
             "kvorum cert --help",
         ];
         finding("certificate", severity, texts)

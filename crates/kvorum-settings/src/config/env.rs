@@ -38,6 +38,10 @@ fn setting_of(name: &str) -> Option<&'static Setting> {
         .find(|setting| setting.keys().any(|key| variable(key) == name))
 }
 
+pub(super) fn is_setting(name: &str) -> bool {
+    name.starts_with(PREFIX) && setting_of(name).is_some()
+}
+
 /// Whether this variable is a setting of a standby.
 pub(crate) fn is_of_standby(name: &str) -> bool {
     setting_of(name).is_some_and(|setting| setting.key.starts_with("standby-"))

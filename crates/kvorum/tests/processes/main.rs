@@ -40,6 +40,7 @@ mod kill_cycles;
 mod leases;
 mod lists;
 mod load;
+mod local;
 mod lost_files;
 mod memory;
 mod messages;

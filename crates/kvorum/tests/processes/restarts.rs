@@ -246,7 +246,7 @@ async fn lone_survivor_says_why_it_refuses_and_what_to_do() {
     .await;
     assert!(!told.contains("published local member"), "{told}");
     let address = member.client.as_str();
-    let why = ["no majority has confirmed the last", "`kvorum restore`"];
+    let why = ["no majority has confirmed the last", "`kvorum recover`"];
     let status = ["status", "--endpoints", address];
     let get = [
         "get",

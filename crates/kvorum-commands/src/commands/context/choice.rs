@@ -10,6 +10,7 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command};
 use kvorum_cli::context::{self, VARIABLE};
 use kvorum_cli::failure::Failure;
+use kvorum_client::TlsOptions;
 
 use super::NONE;
 use super::file::{Context, Contexts};
@@ -83,12 +84,19 @@ pub fn complete_arguments(
         flags.push(("endpoints", Some(context.endpoints.join(","))));
     }
     context::set_in_use(name, flags.iter().map(|(flag, _)| *flag).collect());
+    let (commands, rest) = args.split_at(1 + depth);
+    Ok(Some([commands, &words(flags), rest].concat()))
+}
+
+/// Long flags without their dashes, each with its value if it takes one.
+type Flags = Vec<(&'static str, Option<String>)>;
+
+pub(crate) fn words(flags: Flags) -> Vec<OsString> {
     let words = flags.into_iter().map(|(flag, value)| match value {
         Some(value) => format!("--{flag}={value}").into(),
         None => format!("--{flag}").into(),
     });
-    let (commands, rest) = args.split_at(1 + depth);
-    Ok(Some([commands, &words.collect::<Vec<OsString>>(), rest].concat()))
+    words.collect()
 }
 
 impl Context {
@@ -99,20 +107,20 @@ impl Context {
 }
 
 /// A parsed command.
-struct Line<'a> {
-    command: &'a Command,
-    matches: &'a ArgMatches,
+pub(crate) struct Line<'a> {
+    pub command: &'a Command,
+    pub matches: &'a ArgMatches,
 }
 
 impl Line<'_> {
-    fn arg(&self, long: &str) -> Option<&Arg> {
+    pub(crate) fn arg(&self, long: &str) -> Option<&Arg> {
         self.command
             .get_arguments()
             .find(|arg| arg.get_long() == Some(long))
     }
 
     /// Where the value of an option comes from, unless it is the default.
-    fn source(&self, long: &str) -> Option<ValueSource> {
+    pub(crate) fn source(&self, long: &str) -> Option<ValueSource> {
         let source = self.matches.value_source(self.arg(long)?.get_id().as_str());
         source.filter(|source| *source != ValueSource::DefaultValue)
     }
@@ -122,24 +130,34 @@ impl Line<'_> {
         given.into_iter().flatten().map(String::as_str)
     }
 
-    /// The flags for certificates and user that the context has, the command accepts, and the user did not give.
-    fn missing_from(&self, context: &Context) -> Vec<(&'static str, Option<String>)> {
-        let path = |path: &Option<PathBuf>| path.as_ref().map(|path| Some(path.display().to_string()));
+    fn missing_from(&self, context: &Context) -> Flags {
         let user = context.user.as_ref().map(|user| match &context.password {
-            Some(password) => Some(format!("{user}:{password}")),
-            None => Some(user.clone()),
+            Some(password) => format!("{user}:{password}"),
+            None => user.clone(),
         });
+        let tls = TlsOptions {
+            ca_file: context.cacert.clone(),
+            cert_file: context.cert.clone(),
+            key_file: context.key.clone(),
+            insecure_skip_verify: context.insecure_skip_tls_verify,
+        };
+        self.missing(user, &tls)
+    }
+
+    /// The flags for this user and these certificates that the command accepts, and the caller did not give.
+    pub(crate) fn missing(&self, user: Option<String>, tls: &TlsOptions) -> Flags {
+        let path = |path: &Option<PathBuf>| path.as_ref().map(|path| Some(path.display().to_string()));
         const INSECURE: &str = "insecure-skip-tls-verify";
         // The last column has the options that displace the value. A certificate and its key are a pair, and a given CA
         // is meant to be checked.
         let offered: [(_, _, &[&str]); 5] = [
-            ("user", user, &["user"]),
-            ("cacert", path(&context.cacert), &["cacert"]),
-            ("cert", path(&context.cert), &["cert", "key"]),
-            ("key", path(&context.key), &["cert", "key"]),
+            ("user", user.map(Some), &["user"]),
+            ("cacert", path(&tls.ca_file), &["cacert"]),
+            ("cert", path(&tls.cert_file), &["cert", "key"]),
+            ("key", path(&tls.key_file), &["cert", "key"]),
             (
                 INSECURE,
-                context.insecure_skip_tls_verify.then_some(None),
+                tls.insecure_skip_verify.then_some(None),
                 &[INSECURE, "cacert"],
             ),
         ];

@@ -32,7 +32,7 @@ pub(super) fn print(args: &HistoryArgs, location: &str) -> Result<(), Failure> {
     };
     if let Some(newest) = newest
         && !args.client.json()
-        && Backup::new(&archive, BackupMoment::Revision(newest - 1)).is_ok()
+        && Backup::within(&archive, BackupMoment::Revision(newest - 1)).is_ok()
     {
         print_undo(args, &key, newest);
     }
@@ -106,7 +106,7 @@ fn open(
     let until = backup::find(archive, args.until)?;
     let since = args
         .since
-        .map(|since| backup::find(archive, Some(since)))
+        .map(|since| backup::find_within(until.archive(), since))
         .transpose();
     let since = since.map_err(|failure| {
         failure

@@ -112,10 +112,10 @@ impl Backed {
         }
         // A backup that stays behind serves too, with less knowledge of the last changes.
         let _ = tokio::time::timeout(CATCH_UP, backup_reaches(&client, revision)).await;
-        let to = backup::find(&archive, Some(args.since)).map_err(|failure| failure.context("--since"))?;
+        let to = backup::find_within(&archive, args.since).map_err(|failure| failure.context("--since"))?;
         let until = args
             .until
-            .map(|until| backup::find(&archive, Some(until)))
+            .map(|until| backup::find_within(&archive, until))
             .transpose();
         let until = until.map_err(|failure| failure.context("--until"))?;
         let scratch = Scratch::within(&std::env::temp_dir())?;

@@ -29,8 +29,8 @@ pub(super) fn arguments(backup: &BackupStatus) -> String {
     format!("{}{key}", kvorum_node::shell::word(&backup.location))
 }
 
-fn command(action: &str, backup: &BackupStatus) -> String {
-    format!("kvorum backup {action} {}", arguments(backup))
+fn command(start: &str, backup: &BackupStatus) -> String {
+    format!("{start} {}", arguments(backup))
 }
 
 /// Two paths may lead to one directory, but then both have the same writer.
@@ -81,7 +81,7 @@ pub(super) fn stale(reports: &[MemberReport]) -> Option<Finding> {
     finding(
         "backup-stale",
         Critical,
-        [&problem, cause, advice, &command("list", backup)],
+        [&problem, cause, advice, &command("kvorum backup list", backup)],
     )
 }
 
@@ -102,7 +102,7 @@ pub(super) fn unverified(reports: &[MemberReport]) -> Option<Finding> {
     finding(
         "backup-unverified",
         Warning,
-        [&problem, cause, advice, &command("verify", backup)],
+        [&problem, cause, advice, &command("kvorum backup verify", backup)],
     )
 }
 
@@ -115,7 +115,7 @@ pub(super) fn failing(report: &MemberReport) -> Option<Finding> {
         &format!("{} cannot back up to {}.", name(report), backup.location),
         &format!("It reports: {}.", backup.error),
         "Check the location, the credentials and the key on this member.",
-        &command("list", backup),
+        &command("kvorum backup list", backup),
     ];
     finding("backup-failing", Warning, texts)
 }

@@ -1,0 +1,87 @@
+//! The member on this machine. The operator's commands take its address, its certificate and its backup from its settings.
+
+mod choice;
+
+use std::path::Path;
+
+use kvorum_cli::failure::Failure;
+use kvorum_client::TlsOptions;
+use kvorum_options::{Address, MemberOptions};
+use kvorum_settings::config::installed::{CONFIG_FILE, Installation};
+
+pub use self::choice::{complete_arguments, with_option};
+use crate::Identity;
+use crate::commands::status::host_port;
+
+pub struct LocalMember {
+    pub options: MemberOptions,
+}
+
+impl LocalMember {
+    /// Reads the member's settings, and names their source on standard error. From then on, this process reaches S3 as the
+    /// member does. `config` is the value of `--config`.
+    ///
+    /// # Errors
+    /// This machine has no member's settings, or they cannot be read.
+    pub fn load(config: Option<&Path>) -> Result<LocalMember, Failure> {
+        let installation = Installation::find(config).ok_or_else(|| {
+            Failure::usage(format!(
+                "found no member's settings: {CONFIG_FILE} does not exist"
+            ))
+            .advise("run this command on a member's machine, or name the member's file with --config")
+        })?;
+        LocalMember::of(&installation)
+    }
+
+    fn of(installation: &Installation) -> Result<LocalMember, Failure> {
+        eprintln!("using the settings in {installation}");
+        let settings = installation.load()?;
+        // The variables are not mixed with the caller's, whose session token would not fit the member's key.
+        if !settings.s3_variables.is_empty() {
+            kvorum_backup::replace_variables(settings.s3_variables);
+        }
+        let mut options = settings.options;
+        if let Some(former) = &settings.former_data_dir {
+            options.data_dir = kvorum_runtime::find_data_dir(&options, former).map_err(Failure::error)?;
+        }
+        Ok(LocalMember { options })
+    }
+
+    /// Its client address, with the host by which others reach it, because that host is in its certificate.
+    pub fn endpoint(&self) -> String {
+        let mut options = self.options.clone();
+        if let Ok(Some(roster)) = options.roster() {
+            options
+                .advertise_peer
+                .get_or_insert_with(|| roster.members[roster.own].address.clone());
+        }
+        if options.peer_address().is_unspecified() {
+            options.advertise_peer = Some(Address::new("localhost", options.listen_peer.port));
+        }
+        let urls = options.client_urls();
+        host_port(urls.first().map_or("", String::as_str)).to_owned()
+    }
+
+    /// The certificates that pass the TLS of its client port. They grant no role.
+    pub fn identity(&self) -> Identity {
+        let port = &self.options.tls;
+        let peers = &self.options.peer_tls;
+        let shares_certificate = port.cert_file.is_some() && port.cert_file == peers.cert_file;
+        let ca_of_peers = peers.trusted_ca_file.as_ref().filter(|_| shares_certificate);
+        // If the settings name no CA, the member's certificate vouches for itself.
+        let ca_file = ca_of_peers
+            .or(port.trusted_ca_file.as_ref())
+            .or(port.cert_file.as_ref());
+        let is_mutual = port.trusted_ca_file.is_some();
+        Identity {
+            credentials: None,
+            tls: TlsOptions {
+                ca_file: ca_file.cloned(),
+                cert_file: port.cert_file.clone().filter(|_| is_mutual),
+                key_file: port.key_file.clone().filter(|_| is_mutual),
+                // Nobody can verify the certificate of `auto-tls`.
+                insecure_skip_verify: port.auto && ca_file.is_none(),
+            },
+        }
+    }
+}
