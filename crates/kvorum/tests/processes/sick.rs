@@ -459,7 +459,7 @@ async fn a_sole_member_with_a_damaged_file_stays_up_and_advises_a_restore() {
     let file = damage_a_file(&cluster.members[0]).await;
     back_up_in_vain(&cluster, &cluster.members[0]).await;
     let member = &mut cluster.members[0];
-    let log = member.wait_for_log("kvorum restore").await;
+    let log = member.wait_for_log("kvorum recover").await;
     assert!(log.contains(file.to_str().unwrap()), "{log}");
     assert_eq!(get(member, "/health").await.0, 503);
     assert!(member.is_running() && file.exists());
