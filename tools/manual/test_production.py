@@ -1,9 +1,11 @@
-"""Follows docs/operations/production.md. tools/manual/run starts this as root, with its own network and mounts.
+"""Follows docs/operations/production.md, and then the pages that maintain and recover its cluster.
 
+tools/manual/run starts this as root, with its own network and mounts.
 This process is the workstation and the S3 service. The folder `site` has the three machines, and stand-ins for ssh,
 scp and systemctl. Everything else is real: the addresses, TLS, the user kvorum and the permissions of its files.
 """
 
+import json
 import shutil
 import ssl
 import subprocess
@@ -12,6 +14,7 @@ import unittest
 from pathlib import Path
 
 from bucket import Bucket, Directory
+from machines import Machine
 from pages import CHECKOUT
 from transcript import Terminal, blocks
 
@@ -19,10 +22,19 @@ SITE = CHECKOUT / "tools/manual/site"
 WORKSTATION = "10.0.0.254"
 MACHINES = ["10.0.0.1", "10.0.0.2", "10.0.0.3"]
 S3_HOST = "s3.example.com"
+AS_SHOP = "--cert certs/shop.crt --key certs/shop.key"
+PATIENT_CURL = "curl --silent --fail --retry 60 --retry-delay 1 --retry-all-errors"
 
 
 def sh(command, **options):
     subprocess.run(command, shell=True, check=True, **options)
+
+
+def follow(reader, page, heading):
+    found = blocks(CHECKOUT / "docs" / page, heading)
+    assert found, f"{page} has no commands below {heading}"
+    for block in found:
+        reader.follow(block)
 
 
 class BucketWithTls(Bucket):
@@ -61,13 +73,14 @@ class Production(unittest.TestCase):
         }
         for address in MACHINES:
             sh(f"machine {address} {CHECKOUT}", env=self.environment)
+        self.machines = [Machine(address, self.environment) for address in MACHINES]
 
     def print_journals(self):
         for journal in sorted(self.work.glob("*.journal")):
             print(f"--- {journal.name}\n{journal.read_text()}")
 
     def test_commands_print_what_the_page_shows(self):
-        terminal = Terminal(self.work, self.environment)
+        self.workstation = terminal = Terminal(self.work, self.environment)
         self.addCleanup(terminal.close)
         self.addCleanup(self.print_journals)
         for block in blocks(CHECKOUT / "docs/operations/production.md"):
@@ -81,13 +94,95 @@ class Production(unittest.TestCase):
         without_certificate = "kvorum get shop/drill --endpoints 10.0.0.1:2379 --cacert certs/ca.crt"
         terminal.expect(without_certificate, "error: …certificate…")
         terminal.expect(f"{without_certificate} --user root < root.password", "error: …certificate…")
-        as_shop = "--cert certs/shop.crt --key certs/shop.key"
-        terminal.expect(f"kvorum user list {as_shop}", "error: …permission denied…")
-        terminal.expect(f"kvorum user list {as_shop} --user root < root.password", "root\nshop")
-        terminal.expect(f"kvorum get shop/drill {as_shop} --user shop < shop.password", "hello")
+        terminal.expect(f"kvorum user list {AS_SHOP}", "error: …permission denied…")
+        terminal.expect(f"kvorum user list {AS_SHOP} --user root < root.password", "root\nshop")
+        terminal.expect(f"kvorum get shop/drill {AS_SHOP} --user shop < shop.password", "hello")
         terminal.expect("kvorum settings set history 24h", "…")
         for address in MACHINES:
             terminal.expect(f"curl --silent --fail {address}:2381/metrics", "…\nkvorum_backup_failing 0\n…")
+
+        self.use_the_settings_of_a_member()
+        self.renew_and_restart()
+        self.lose_one_member()
+        self.lose_the_quorum()
+        self.return_to_an_earlier_time()
+
+    def use_the_settings_of_a_member(self):
+        a = self.machines[0]
+        a.expect("kvorum doctor", "using the settings in /etc/kvorum/kvorum.toml…\n…\nNo problems found.\n…")
+        a.expect("kvorum get shop/drill --timeout 500ms", "error: …127.0.0.1:2379…/etc/kvorum/kvorum.toml…")
+        a.expect("setpriv --reuid 1000 kvorum status", "…\nerror: cannot read /etc/kvorum.env: permission denied…")
+
+        other = a.run("kvorum serve --name other --data-dir /var/lib/other </dev/null >/dev/null 2>&1 & echo $!")
+        a.expect("kvorum status", "NAME …\nother 127.0.0.1:2379 leader …")
+        a.expect(f"kill -s KILL {other.output.strip()}", "")
+
+    def renew_and_restart(self):
+        follow(self.workstation, "operations/tls.md", "Renew a certificate")
+        follow(self.machines[0], "operations/upgrade.md", "Upgrade a cluster")
+        self.expect_value("hello")
+
+    def lose_one_member(self):
+        a, b, c = self.machines
+        b.lose_disk()
+        a.expect("kvorum status --can-stop --timeout 1s", "…\nerror: a cannot stop: …until b runs…")
+        b.start()
+        follow(a, "operations.md", "One member has lost its data")
+        self.expect_value("hello")
+
+        # A damaged entry at the very end would count as an unfinished write.
+        for value in ["to-be-damaged", "after-the-damage"]:
+            self.write(value)
+            self.expect_value(value)
+        c.damage_log("to-be-damaged")
+        c.start()
+        follow(a, "operations.md", "One member has lost its data")
+        self.expect_value("after-the-damage")
+        self.assertTrue(any(c.data_dir.glob("set-aside-*")))
+
+    def lose_the_quorum(self):
+        a, b, c = self.machines
+        # The survivor lacks a write that the backup has.
+        a.crash()
+        self.write("before-two-losses")
+        b.lose_disk()
+        c.lose_disk()
+        self.start_all()
+        a.expect("kvorum doctor", "…\nCRITICAL no-leader\n…\nFix: …`kvorum recover`…s3://backups/prod…\n…")
+        follow(a, "operations.md", "Recover from quorum loss")
+        self.expect_value("before-two-losses")
+
+        self.write("before-three-losses")
+        for machine in self.machines:
+            machine.lose_disk()
+        self.start_all()
+        follow(b, "operations.md", "Recover from quorum loss")
+        self.expect_value("before-three-losses")
+
+    def return_to_an_earlier_time(self):
+        # The page's revision lies two recoveries back.
+        follow(self.machines[2], "operations/backup.md", "Restore")
+        self.expect_value("hello")
+        follow(self.machines[0], "operations/backup.md", "Verify the backup")
+
+    def start_all(self):
+        for machine in self.machines:
+            machine.start()
+        for address in MACHINES:
+            self.workstation.expect(f"{PATIENT_CURL} {address}:2381/livez", "…")
+
+    def write(self, value):
+        """Returns when the backup has the value."""
+        written = self.workstation.run(f"kvorum put shop/drill {value} -o json --timeout 60s")
+        revision = json.loads(written.output.strip().splitlines()[-1])["revision"]
+        self.workstation.expect('kvorum backup list "$backup"', f"…\nkept … to revision {revision} (…\n…")
+
+    def expect_value(self, value):
+        """Each member has the value, and the users still apply."""
+        for address in MACHINES:
+            get = f"kvorum get --context prod --endpoints {address}:2379 --timeout 60s {AS_SHOP}"
+            self.workstation.expect(f"{get} shop/drill", value)
+            self.workstation.expect(f"{get} other/drill", "error: …permission denied…")
 
 
 if __name__ == "__main__":

@@ -8,6 +8,7 @@ import re
 import subprocess
 import textwrap
 import time
+from abc import ABC, abstractmethod
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -16,7 +17,7 @@ PATIENCE_S = 90
 # A block in a numbered step is indented.
 BLOCK = re.compile(r"^ *```(?P<language>\w*)\n(?P<text>.*?)^ *```$", re.MULTILINE | re.DOTALL)
 # These show a state that the cluster reaches by itself, so a reader on a slow machine runs them again.
-REPEATABLE = re.compile(r"(tail|kvorum (status|doctor|backup verify|undo .* --from))\b")
+REPEATABLE = re.compile(r"(tail|kvorum (status|doctor|backup (list|verify)|undo .* --from))\b")
 REPORTS_FAILURE = re.compile(r"^(error:|CRITICAL|WARNING)", re.MULTILINE)
 
 
@@ -36,8 +37,12 @@ class Result:
     exit_code: int
 
 
-def blocks(page: Path) -> list[Block]:
-    return [Block(match["language"], textwrap.dedent(match["text"])) for match in BLOCK.finditer(page.read_text())]
+def blocks(page: Path, heading: str = "") -> list[Block]:
+    """The blocks of a page, or those between this heading and the next one."""
+    text = page.read_text()
+    if heading:
+        text = text.split(f"## {heading}\n")[1].split("\n##")[0]
+    return [Block(match["language"], textwrap.dedent(match["text"])) for match in BLOCK.finditer(text)]
 
 
 def comparable(text: str) -> str:
@@ -57,7 +62,33 @@ def matches(printed: str, result: Result) -> bool:
     return (result.exit_code != 0) == should_fail and bool(re.fullmatch(pattern, comparable(result.output)))
 
 
-class Terminal:
+class Reader(ABC):
+    """Follows blocks at a place where commands can be entered."""
+
+    @abstractmethod
+    def run(self, commands: str) -> Result: ...
+
+    def expect(self, command: str, printed: str) -> None:
+        deadline = time.monotonic() + (PATIENCE_S if REPEATABLE.match(command) else 0)
+        while not matches(printed, result := self.run(command)):
+            if time.monotonic() >= deadline:
+                raise Mismatch(
+                    f"$ {command}\nends with {result.exit_code}, and prints:\n{result.output}the page has:\n{printed}"
+                )
+            time.sleep(0.5)
+
+    def follow(self, block: Block) -> None:
+        if block.language == "sh":
+            self.expect(block.text, "…")
+        elif block.language == "console" and block.text.startswith("$ "):
+            for step in re.split(r"^\$ ", block.text, flags=re.MULTILINE)[1:]:
+                command, _, printed = step.partition("\n")
+                self.expect(command, printed)
+        else:
+            raise Mismatch(f"cannot run this block of `{block.language}`:\n{block.text}")
+
+
+class Terminal(Reader):
     """One shell, which keeps its variables and its directory from block to block."""
 
     END = "end of command, exit code "
@@ -94,22 +125,3 @@ class Terminal:
                 return Result(output, int(line.removeprefix(self.END)))
             output += line
         raise Mismatch(f"the shell has ended at:\n{commands}\n{output}")
-
-    def expect(self, command: str, printed: str) -> None:
-        deadline = time.monotonic() + (PATIENCE_S if REPEATABLE.match(command) else 0)
-        while not matches(printed, result := self.run(command)):
-            if time.monotonic() >= deadline:
-                raise Mismatch(
-                    f"$ {command}\nends with {result.exit_code}, and prints:\n{result.output}the page has:\n{printed}"
-                )
-            time.sleep(0.5)
-
-    def follow(self, block: Block) -> None:
-        if block.language == "sh":
-            self.expect(block.text, "…")
-        elif block.language == "console" and block.text.startswith("$ "):
-            for step in re.split(r"^\$ ", block.text, flags=re.MULTILINE)[1:]:
-                command, _, printed = step.partition("\n")
-                self.expect(command, printed)
-        else:
-            raise Mismatch(f"cannot run this block of `{block.language}`:\n{block.text}")

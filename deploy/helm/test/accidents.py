@@ -37,7 +37,7 @@ def majority_of_volumes_lost(release: Release) -> None:
     writers = install_and_write(release)
     release.delete_pods(0, 1, volumes=True, abruptly=True)
     keep_waiting(release, [0, 1], "majority")
-    # The README's recovery.
+    # A new release can start from the surviving volume.
     release.uninstall()
     start_from(release, f"store-{NAME}-2", "kvorum", {"storage": {"name": "restored"}})
     writers.verify()

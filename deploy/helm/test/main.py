@@ -22,6 +22,7 @@ from common import crashes, expect, run
 from control_plane import Api
 from kubeadm import kubeadm
 from kubelet import Kubelet
+from recoveries import recoveries
 from release import Release
 
 SCENARIOS: dict[str, Callable[[Release], None]] = {
@@ -32,6 +33,7 @@ SCENARIOS: dict[str, Callable[[Release], None]] = {
         *syncs.SCENARIOS,
         *shared_settings.SCENARIOS,
         *two_sites.SCENARIOS,
+        recoveries,
         kubeadm,
     )
 }

@@ -145,6 +145,8 @@ class Pod:
 
     def _environment(self, container: Json) -> dict[str, str]:
         env = {"PATH": "/usr/local/bin", "HOSTNAME": self.name}
+        for entry in container.get("envFrom", []):
+            env |= {name: text.decode() for name, text in self._data("secrets", entry["secretRef"]["name"]).items()}
         for variable in container.get("env", []):
             source: Json = variable.get("valueFrom", {})
             if field := source.get("fieldRef"):
