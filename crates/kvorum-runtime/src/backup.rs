@@ -26,9 +26,9 @@ use crate::directory::log_disk::LogDisk;
 use crate::directory::notes;
 use crate::directory::space::SpaceWatch;
 use crate::ending::StartError;
+use crate::inbox::{Notice, NoticeSender};
 use crate::peers::PeerNet;
 use crate::peers::bulletins::Bulletins;
-use crate::threads::inbox::{Notice, NoticeSender};
 
 /// From this feature level on, all members exchange bulletins.
 const BULLETINS_LEVEL: u32 = 7;

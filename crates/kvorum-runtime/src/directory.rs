@@ -17,6 +17,7 @@
 pub(crate) mod aside;
 pub(crate) mod claim;
 mod damaged_log;
+pub(crate) mod damaged_store;
 pub(crate) mod fence;
 pub(crate) mod free;
 pub(crate) mod identity;
@@ -43,12 +44,12 @@ use kvorum_wal::{Disk, Recovered, Wal, WalError};
 
 use self::claim::{Anchors, Claim};
 use self::damaged_log::restore_store_only;
+use self::damaged_store::describe;
 use self::identity::{Identity, IdentityError};
 use self::log_disk::LogDisk;
 use self::placement::{refuse_strange_content, replace_it};
 use self::space::Need;
 use crate::ending::StartError;
-use crate::threads::rebuild::describe;
 
 /// Whether a directory contains the data of a member. If it does, options that start or join a cluster are ignored.
 pub fn is_initialized(dir: &Path) -> bool {

@@ -5,8 +5,6 @@ use std::sync::Arc;
 
 use kvorum_options::MemberOptions;
 
-use crate::directory::space::mebibytes;
-
 /// The reason why a member failed to start. Each message is one line.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
@@ -28,8 +26,8 @@ pub enum StartError {
     },
     /// The disk is full.
     #[error(
-        "not enough space in {dir}: this member needs {} free to start; free up space, or choose another \
-         --data-dir, then start it again", mebibytes(*.bytes), dir = .dir.display()
+        "not enough space in {dir}: this member needs {} MiB free to start; free up space, or choose another \
+         --data-dir, then start it again", .bytes.div_ceil(1 << 20), dir = .dir.display()
     )]
     NoSpace {
         /// The directory.

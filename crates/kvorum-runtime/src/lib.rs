@@ -2,6 +2,8 @@
 //!
 //! What version 0.3.0 exported keeps working. Newer items are internal to kvorum, and may change.
 //!
+//! The modules form layers, and each imports only from those below it. `LAYERS` at the end of this file lists the order.
+//!
 //! ```text
 //! client port ─▶ mailbox ─▶ replica ─▶ log writer, log reader, applier, peers
 //!      ▲                        ▲             │
@@ -14,9 +16,11 @@
 
 mod backup;
 mod bootstrap;
+mod clock;
 mod descriptors;
 mod directory;
 mod ending;
+mod inbox;
 mod listeners;
 mod member;
 mod peers;
@@ -47,3 +51,34 @@ pub use released::{
 };
 pub use serve::{Observer, run_member};
 pub use threads::standby::check_standby;
+
+#[cfg(test)]
+mod tests {
+    /// All modules of this crate, from the bottom to the top. A module imports only from those before it.
+    const LAYERS: &[&str] = &[
+        "clock",
+        "inbox",
+        "ending",
+        "directory",
+        "descriptors",
+        "succession",
+        "peers",
+        "listeners",
+        "backup",
+        "threads",
+        "member",
+        "bootstrap",
+        "serve",
+        "released",
+    ];
+
+    #[test]
+    fn each_module_imports_only_from_lower_layers() {
+        let layers = kvorum_testkit::Layers {
+            modules: LAYERS,
+            exceptions: &[],
+            macros: &[],
+        };
+        layers.check(env!("CARGO_MANIFEST_DIR"));
+    }
+}

@@ -21,11 +21,12 @@ pub(crate) mod history;
 mod incoming;
 pub(crate) mod lanes;
 pub(crate) mod membership_check;
+mod message_metrics;
 pub(crate) mod older;
 pub(crate) mod outage_log;
+pub(crate) mod rebuild;
 pub(crate) mod refusals;
 pub(crate) mod requests;
-pub(crate) mod roster;
 pub(crate) mod service;
 pub(crate) mod snapshots;
 
@@ -57,11 +58,11 @@ use self::history::OwnHistory;
 use self::incoming::IncomingStreams;
 use self::lanes::{Answers, Outbox, ResponseTimeout, run_lane};
 use self::refusals::refusal;
+use crate::clock;
 use crate::ending::OnEnd;
+use crate::inbox::{InputSender, Notice, NoticeSender};
 pub(crate) use crate::peers::dial::WINDOW_BYTES;
-use crate::threads::clock;
-use crate::threads::inbox::{InputSender, Notice, NoticeSender};
-use crate::threads::log_metrics::note_message;
+use crate::peers::message_metrics::note_message;
 
 /// Maximum number of messages that are queued for one stream to a peer.
 const LANE_MESSAGES_MAX: usize = 8192;

@@ -2,16 +2,13 @@
 
 pub(crate) mod apply;
 pub(crate) mod apply_space;
-pub(crate) mod clock;
 pub(crate) mod compactor;
 pub(crate) mod delays;
 pub(crate) mod full_peers;
-pub(crate) mod inbox;
 pub(crate) mod leadership;
 pub(crate) mod log;
 pub(crate) mod log_metrics;
 pub(crate) mod permissions;
-pub(crate) mod rebuild;
 pub(crate) mod replica;
 pub(crate) mod scrub;
 pub(crate) mod settings_log;

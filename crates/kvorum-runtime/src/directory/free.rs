@@ -12,7 +12,7 @@ use kvorum_metrics::Exposition;
 use kvorum_node::space::{Disks, Reserve};
 
 use super::space::{SpaceWatch, mebibytes};
-use crate::threads::inbox::{Notice, NoticeSender};
+use crate::inbox::{Notice, NoticeSender};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// How often the log repeats a warning.

@@ -13,7 +13,7 @@ use super::Directory;
 use super::claim::Anchors;
 use super::identity::Identity;
 use super::log_files::LogFiles;
-use crate::threads::inbox::InputSender;
+use crate::inbox::InputSender;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 

@@ -6,8 +6,8 @@ use kvorum_wal::VoteCopy;
 
 use super::log_disk::LogDisk;
 use super::{Directory, store_error};
+use crate::clock;
 use crate::ending::StartError;
-use crate::threads::clock;
 
 /// Approximate size of the entries that are applied as one batch, in bytes.
 const APPLY_BYTES: usize = 4 << 20;

@@ -8,7 +8,7 @@ use kvorum_node::Input;
 use kvorum_node::space::{Disks, FullParts, Part, Reserve};
 
 use super::free::Free;
-use crate::threads::inbox::InputSender;
+use crate::inbox::InputSender;
 
 /// The free space that the log or the store needs to recover from a full disk.
 pub(crate) struct Need {

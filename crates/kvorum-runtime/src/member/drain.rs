@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use kvorum_api::replica::pending::Pending;
 use kvorum_node::Input;
 
-use crate::threads::inbox::InputSender;
+use crate::inbox::InputSender;
 
 /// Upper limit of [`margin`].
 const MARGIN_MAX: Duration = Duration::from_millis(500);

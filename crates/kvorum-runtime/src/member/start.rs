@@ -38,6 +38,7 @@ use super::Member;
 
 use super::activity;
 use crate::backup::{self, Backed, RunningBackup};
+use crate::clock;
 use crate::directory::identity::initial_member_names;
 use crate::directory::log_disk::LogDisk;
 use crate::directory::loss::LossWatch;
@@ -46,22 +47,22 @@ use crate::directory::{Directory, kubeadm, yielded};
 use crate::ending::End;
 use crate::ending::ServeError;
 use crate::ending::StartError;
+use crate::inbox::{InputSender, Notice, NoticeSender};
 use crate::listeners::expiry;
 use crate::member::node_options::{node_options, random};
+use crate::member::roster::{cluster_watcher, initial_members, warn_if_apart};
 use crate::member::shutdown::Ending;
 use crate::peers::dial::Calls;
 use crate::peers::handshake::own_hello;
 use crate::peers::history::OwnHistory;
-use crate::peers::roster::{cluster_watcher, initial_members, warn_if_apart};
+use crate::peers::rebuild::Rebuilder;
 use crate::peers::service::{self as peer_service, DrainSignal, PeerService};
 use crate::peers::snapshots::{Built, SnapshotReceiver, SnapshotSender, Stage};
 use crate::peers::{PeerNet, WINDOW_BYTES};
 use crate::threads::delays::Delays;
-use crate::threads::inbox::{InputSender, Notice, NoticeSender};
 use crate::threads::leadership::Leadership;
-use crate::threads::rebuild::Rebuilder;
 use crate::threads::replica::{OnCluster, Outlets};
-use crate::threads::{clock, standby};
+use crate::threads::standby;
 
 /// What a member needs for its connections to peers.
 pub(crate) struct PeerSetup {

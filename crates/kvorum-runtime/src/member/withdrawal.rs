@@ -17,9 +17,9 @@ use kvorum_node::{NodeStatus, Readiness};
 use kvorum_raft::Role;
 
 use crate::directory::claim::Claim;
+use crate::inbox::Notice;
+use crate::peers::rebuild::Rebuilder;
 use crate::threads::apply::ApplyWork;
-use crate::threads::inbox::Notice;
-use crate::threads::rebuild::Rebuilder;
 
 pub(super) struct Withdrawal {
     pub(super) handle: ReplicaHandle,

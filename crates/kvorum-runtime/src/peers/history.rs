@@ -25,11 +25,11 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
 use self::copies::Examined;
+use crate::clock;
 use crate::directory::yielded;
 use crate::ending::End;
 use crate::peers::dial::{CONNECT_TIMEOUT, explained, unary};
 use crate::peers::{PeerNet, Shared};
-use crate::threads::clock;
 
 /// Between two comparisons with one peer.
 const INTERVAL: Duration = Duration::from_secs(2);

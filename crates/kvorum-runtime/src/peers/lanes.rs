@@ -17,10 +17,10 @@ use tokio::task::JoinSet;
 use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
+use crate::inbox::{InputSender, Notice};
 use crate::peers::dial::{CONNECT_TIMEOUT, client_on, greet, was_refused};
 use crate::peers::history::Compared;
 use crate::peers::{Shared, note_unsent};
-use crate::threads::inbox::{InputSender, Notice};
 
 /// Maximum number of frames that are passed to a connection but not written yet.
 const FRAMES_MAX: usize = 256;

@@ -9,10 +9,10 @@ use kvorum_node::peers::{Conclusion, Inquiry, Responder, Verdict};
 use kvorum_node::{Input, PeerMessage};
 use tokio::task::JoinSet;
 
+use crate::clock;
 use crate::ending::End;
 use crate::peers::refusals::parse_refusal;
 use crate::peers::{PeerNet, Shared};
-use crate::threads::clock;
 
 impl PeerNet {
     /// Handles a peer's notice that this member was removed. The notice would stop the Raft core, so it is delivered

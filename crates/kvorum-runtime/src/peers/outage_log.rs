@@ -10,10 +10,10 @@ use kvorum_node::shell::word;
 use kvorum_options::wording::worded;
 use tonic::{Code, Status};
 
+use crate::clock;
 use crate::directory::placement::rescue_command;
 use crate::peers::refusals::parse_refusal;
 use crate::peers::{PeerNet, Shared};
-use crate::threads::clock;
 
 /// How often the member checks whether it has a leader.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);

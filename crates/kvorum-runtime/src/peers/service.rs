@@ -33,13 +33,13 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::directory::identity::Identity;
+use crate::inbox::{InputSender, Notice};
 use crate::peers::PeerNet;
 use crate::peers::dial::FRAME_BYTES_MAX;
 use crate::peers::discovery;
 use crate::peers::handshake::{decode, encode};
+use crate::peers::message_metrics::note_message;
 use crate::peers::snapshots::{SnapshotReceiver, SnapshotSender};
-use crate::threads::inbox::{InputSender, Notice};
-use crate::threads::log_metrics::note_message;
 
 /// How often a draining member checks whether requests are still pending.
 const DRAIN_POLL: Duration = Duration::from_millis(10);

@@ -26,10 +26,10 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
+use crate::inbox::{Notice, NoticeSender};
 use crate::peers::PeerNet;
 use crate::peers::handshake::encode;
-use crate::threads::inbox::{Notice, NoticeSender};
-use crate::threads::rebuild::Rebuilder;
+use crate::peers::rebuild::Rebuilder;
 
 /// Maximum number of frames that are buffered between the disk and the connection.
 const FRAMES_AHEAD: usize = 4;

@@ -17,12 +17,12 @@ use kvorum_node::{ApplyDriver, Input, Staged};
 use kvorum_raft::{Entry, LogId, SnapshotMeta};
 use tokio::sync::oneshot;
 
+use crate::clock;
 use crate::directory::recovery::settle_install;
+use crate::inbox::InputSender;
+use crate::peers::rebuild::Rebuilder;
 use crate::peers::snapshots::{Built, Stage, snapshot_for};
 use crate::threads::apply_space::ApplierSpace;
-use crate::threads::clock;
-use crate::threads::inbox::InputSender;
-use crate::threads::rebuild::Rebuilder;
 
 /// Interval at which the store is maintained while there are no entries to apply.
 const IDLE: Duration = Duration::from_millis(50);

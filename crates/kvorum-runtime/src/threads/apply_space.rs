@@ -9,10 +9,10 @@ use kvorum_mvcc::{LsmStore, StateMachine, StoreError};
 use kvorum_node::space::SpaceKeeper;
 use tokio::sync::watch;
 
+use crate::clock;
 use crate::directory::space::SpaceWatch;
 use crate::ending::End;
-use crate::threads::clock;
-use crate::threads::inbox::{Notice, NoticeSender};
+use crate::inbox::{Notice, NoticeSender};
 
 /// Interval between checks whether a full disk has space again.
 const SPACE_RETRY: Duration = Duration::from_millis(250);

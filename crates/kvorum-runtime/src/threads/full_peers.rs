@@ -10,10 +10,10 @@ use kvorum_api::core::peers::PeerCalls;
 use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_proto::kvorum::v1::{CheckupRequest, PeerReportRequest};
 
+use crate::inbox::{Notice, NoticeSender};
 use crate::peers::PeerNet;
 use crate::peers::requests::PeerRequests;
 use crate::threads::delays::SharedHealth;
-use crate::threads::inbox::{Notice, NoticeSender};
 
 const INTERVAL: Duration = Duration::from_millis(200);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);

@@ -15,8 +15,8 @@ use kvorum_raft::{Persist, SnapshotMeta};
 use kvorum_wal::{Disk, Space, WalError};
 
 use crate::directory::space::SpaceWatch;
+use crate::inbox::InputSender;
 use crate::threads::apply::ApplyWork;
-use crate::threads::inbox::InputSender;
 use crate::threads::log_metrics::LogMetrics;
 
 /// Pause between two attempts to write to a full disk.

@@ -1,13 +1,12 @@
-//! Metrics of the log writer and of the messages between members.
+//! Metrics of the log writer.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use kvorum_api::metrics::{Exposition, Histogram, Metrics};
 use kvorum_metrics::Bounds;
-use kvorum_node::{PeerBody, PeerMessage};
-use kvorum_raft::{MessageBody, Persist};
+use kvorum_raft::Persist;
 use kvorum_wal::Stats;
 
 /// Metrics of the log writer.
@@ -64,23 +63,5 @@ impl LogMetrics {
         let shown = log_metrics.clone();
         metrics.source(move |page| shown.show(page));
         log_metrics
-    }
-}
-
-/// Updates the metrics for a peer message: counts appends and vote requests, and records the time of a heartbeat.
-pub(crate) fn note_message(metrics: &Metrics, message: &PeerMessage) {
-    let PeerBody::Raft(message) = &message.body else {
-        return;
-    };
-    match &message.body {
-        MessageBody::Append { .. } => metrics.append_entries.add_one(),
-        MessageBody::Vote { .. } | MessageBody::PreVote { .. } => metrics.request_votes.add_one(),
-        MessageBody::Heartbeat { .. } => {
-            let now = SystemTime::now()
-                .duration_since(UNIX_EPOCH)
-                .map_or(0, |time| time.as_secs());
-            metrics.last_heartbeat.store(now, Ordering::Relaxed);
-        }
-        _ => {}
     }
 }

@@ -19,11 +19,11 @@ use kvorum_node::{
 };
 use kvorum_raft::{Message, Micros};
 
+use crate::clock;
 use crate::ending::End;
+use crate::inbox::Notice;
 use crate::peers::PeerNet;
 use crate::threads::apply::ApplyWork;
-use crate::threads::clock;
-use crate::threads::inbox::Notice;
 use crate::threads::log::{FetchWork, LogWork};
 
 /// How often the replica's status is published, in µs. Changes such as a new leader or term are published at once.

@@ -16,7 +16,7 @@ use super::cutoff::Cutoff;
 use super::saved::read_frames;
 use super::{Error, ErrorKind, Progress};
 use crate::backup::{content_of, point_of};
-use crate::threads::clock;
+use crate::clock;
 
 /// At most so many entries, or about so many bytes of them, are applied as one batch.
 const BATCH_ENTRIES: usize = 1024;

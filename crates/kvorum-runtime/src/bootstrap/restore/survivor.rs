@@ -17,12 +17,12 @@ use kvorum_wal::{Base, Disk, Recovered, SalvageError, Wal, WalError, salvage};
 
 use super::state::is_of_etcd;
 use super::{Error, ErrorKind};
+use crate::clock;
 use crate::directory::aside;
 use crate::directory::identity::Identity;
 use crate::directory::log_disk::LogDisk;
 use crate::directory::recovery::apply_log;
 use crate::member::node_options::node_options;
-use crate::threads::clock;
 
 const NO_STORE: &str = "its `store` is empty; if the store is elsewhere, symlink it into this directory";
 const NO_STATE: &str =

@@ -12,9 +12,9 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::{exchange, has_quorum};
+use crate::clock;
 use crate::peers::Shared;
 use crate::peers::dial::CONNECT_TIMEOUT;
-use crate::threads::clock;
 
 /// A cluster in which the original runs gets so many election timeouts to show a quorum. A copy may call during an election.
 const ELECTION_TIMEOUTS: u32 = 10;

@@ -14,7 +14,7 @@ use crate::directory::{Directory, others};
 use crate::ending::{End, StartError};
 use crate::member::shutdown::Ending;
 use crate::peers::PeerNet;
-use crate::threads::rebuild::Rebuilder;
+use crate::peers::rebuild::Rebuilder;
 use crate::threads::replica::OnCluster;
 
 /// Returns a callback that updates peer addresses and the stored cluster UUID when the replicated member list changes.

@@ -10,37 +10,19 @@ use std::time::Duration;
 
 use kvorum_api::replica::handle::ReplicaPort;
 use kvorum_mvcc::{StoreError, lsm};
-use kvorum_node::Rebuild;
+use kvorum_node::{Health, Rebuild};
 use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
 use tonic::Code;
 
+use crate::directory::damaged_store::describe;
+use crate::inbox::{Notice, NoticeSender};
 use crate::peers::PeerNet;
-use crate::threads::delays::SharedHealth;
-use crate::threads::inbox::{Notice, NoticeSender};
 
 /// The pause before each round of requests to the peers. Before the first one, a damaged leader hands over.
 const PAUSE: Duration = Duration::from_secs(1);
 /// After a failed round, the pause doubles up to this.
 const PAUSE_MAX: Duration = Duration::from_secs(16);
-/// The most files that a message names.
-const FILES_SHOWN: usize = 3;
-
-/// Describes the damage of the store in `dir`. `why` is what the store reported, `files` is from [`lsm::damaged_files`].
-pub(crate) fn describe(dir: &Path, why: &str, files: &[PathBuf]) -> String {
-    let mut names: Vec<String> = files
-        .iter()
-        .take(FILES_SHOWN)
-        .map(|file| file.display().to_string())
-        .collect();
-    if files.len() > FILES_SHOWN {
-        names.push(format!("{} more files", files.len() - FILES_SHOWN));
-    }
-    if names.is_empty() {
-        names.push(dir.display().to_string());
-    }
-    format!("the store is damaged in {} ({why})", names.join(", "))
-}
 
 /// Tracks whether the store is damaged, and runs the task that rebuilds it.
 #[derive(Clone)]
@@ -51,7 +33,7 @@ struct Shared {
     net: PeerNet,
     port: ReplicaPort,
     notices: NoticeSender,
-    health: SharedHealth,
+    health: Arc<Mutex<Health>>,
     /// The task, while the store is damaged. Held while the damage is published, so that a late task publishes nothing.
     task: Mutex<Option<AbortHandle>>,
     /// Why this member could not store the last snapshot. Its sender may only see a broken stream.
@@ -64,7 +46,7 @@ impl Rebuilder {
         net: PeerNet,
         port: ReplicaPort,
         notices: NoticeSender,
-        health: SharedHealth,
+        health: Arc<Mutex<Health>>,
     ) -> Self {
         let task = Mutex::default();
         Rebuilder(Arc::new(Shared {
