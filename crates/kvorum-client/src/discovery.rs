@@ -12,6 +12,15 @@ impl Client {
         self.read("/kvorum.v1.Discovery/Found", FoundRequest {}).await
     }
 
+    /// Like [`Client::cluster_found`], but also against evidence of an earlier cluster, such as a backup or data that was set aside.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn cluster_found_by_force(&self) -> Result<FoundResponse, Error> {
+        let request = kvorum_proto::current::FoundRequest { force: true };
+        self.read("/kvorum.v1.Discovery/Found", request).await
+    }
+
     /// Sets the size of the cluster, unless `size` is 0. The answer names the members that have yet to leave or join.
     ///
     /// # Errors

@@ -35,7 +35,7 @@ pub enum Holding {
     Nothing,
     /// No data, but it remembers that it was in a cluster.
     Memory,
-    /// The data of a member that the cluster with this UUID has removed.
+    /// The data of a member that the cluster with this UUID has removed, or whose log is damaged beyond repair.
     Obsolete(u128),
     /// The data of a member of the cluster with this UUID, which is 0 until the first leader has chosen it.
     Data(u128),
@@ -74,6 +74,8 @@ pub struct Standing {
     pub voters: Vec<Option<usize>>,
     /// The UUID of the cluster from which its own was restored, or 0. It does not wait for that one.
     pub replaces: u128,
+    /// Whether it waits with data that was set aside.
+    pub has_set_aside: bool,
 }
 
 impl Standing {

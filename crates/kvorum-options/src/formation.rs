@@ -72,6 +72,8 @@ pub struct FormationOptions {
     pub preferred_leaders: Vec<String>,
     /// The names of the members that lead only if no other can.
     pub last_resort_leaders: Vec<String>,
+    /// Whether the member was started with the flags or variables of a replaced system. See [`MemberOptions::may_wait`].
+    pub starts_as_replaced: bool,
 }
 
 /// The members that a cluster may have, as one of them sees them.
@@ -89,6 +91,12 @@ pub struct Roster {
 }
 
 impl MemberOptions {
+    /// Whether a member that cannot serve waits for its cluster. One that stands in for etcd or a replaced system exits, as they do.
+    pub fn may_wait(&self) -> bool {
+        self.formation.discover.is_some()
+            || self.etcd.identity.is_none() && !self.formation.starts_as_replaced
+    }
+
     /// Checks `formation` together with the other options. Returns the roster if `discover` is set.
     ///
     /// # Errors

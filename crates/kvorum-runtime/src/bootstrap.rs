@@ -12,14 +12,13 @@
 //! 7. **A copy never harms its original.** People copy disks for staging and drills, with all IDs and addresses on them. A cluster
 //!    that is made from a copy must not stop or demote the running original, nor take over its backup unnoticed.
 //!
-//! A start gathers the [`evidence`], chooses the [`origin`] without IO, and acts. Then it starts the member on the resulting
-//! directory, and keeps clients away until the member may serve.
+//! A start gathers the [`evidence`], and chooses the [`origin`] of its data without IO. It is [`waiting`] until there is one. Then it
+//! starts the member on the resulting directory, and keeps clients away until the member may serve.
 
 pub(crate) mod adoption;
-mod announced;
 mod context;
 pub(crate) mod discovery;
-pub(crate) mod evidence;
+mod evidence;
 pub(crate) mod force;
 mod initial;
 mod join_failures;
@@ -31,21 +30,23 @@ mod running_cluster;
 mod self_join;
 mod site_advice;
 mod standby;
+mod waiting;
+
+use std::path::Path;
 
 use kvorum_api::audit::Audit;
-use kvorum_node::shell::word;
 use kvorum_options::MemberOptions;
+use kvorum_wal::RealDisk;
 
 pub(crate) use self::context::StartContext;
-use self::discovery::{Discovery, Lobby, Report};
-use self::origin::{Caller, Origin, Refusal, Step, Wish};
-use self::self_join::JoinEndpoint;
+use self::discovery::Discovery;
+use self::waiting::{Lobby, Report, Waiting};
 use crate::directory::fence::fence;
-use crate::directory::placement::{refuse_nested_cluster, refuse_unfinished_restore};
-use crate::directory::{Directory, incarnation, others, refuse_any_content};
+use crate::directory::identity::Identity;
+use crate::directory::{Directory, is_initialized, others};
 use crate::ending::{End, ServeError, StartError};
 use crate::listeners::ClientListener;
-use crate::member::{Member, PeerSetup};
+use crate::member::{Member, PeerSetup, Recovered};
 use crate::threads::standby::has_copy;
 
 /// One start of a member.
@@ -64,11 +65,17 @@ pub(crate) struct Started {
     pub(crate) clients: Vec<ClientListener>,
 }
 
-/// A directory with an identity.
-struct Obtained {
-    directory: Directory,
-    /// Goes on telling clients why the member waits.
-    lobby: Option<Lobby>,
+/// Like [`is_initialized`], but also true for a directory of etcd, which a member with etcd's flags takes over.
+pub fn has_data(dir: &Path) -> bool {
+    is_initialized(dir) || dir.join("member/snap/db").exists() || dir.join(adoption::BACKUP).exists()
+}
+
+/// Whether the directory has the files of etcd, or a takeover that has not got the state of its cluster yet.
+fn is_of_etcd(options: &MemberOptions) -> bool {
+    // A member stores the UUID when it has the state of its cluster.
+    let identity = Identity::load(&RealDisk, &options.data_dir);
+    let lacks_state = matches!(identity, Ok(None | Some(Identity { cluster_uuid: 0, .. })));
+    adoption::has_files_of_etcd(options) || (lacks_state && adoption::outcome(options).is_some())
 }
 
 impl Bootstrap<'_> {
@@ -82,10 +89,26 @@ impl Bootstrap<'_> {
             Some(false) => force::rearm(self.options),
             None => {}
         }
-        let origin = self.choose()?;
-        let Obtained { directory, lobby } = self.act(&origin)?;
-        let member = self.start_member(directory)?;
-        let clients = match self.wait_until_fit(&member, &origin, lobby) {
+        let mut waiting = Waiting::new(self.options, self.discovery, &self.context)?;
+        let (recovered, is_adopted) = loop {
+            let is_adopted = is_of_etcd(self.options);
+            if is_adopted {
+                adoption::run(self.options, &mut self.context)?;
+            } else if !waiting.obtain_identity(self.options, &mut self.context, self.report)? {
+                continue;
+            }
+            let directory = self.open_directory()?;
+            match Recovered::open(self.options, directory) {
+                Ok(recovered) => break (recovered, is_adopted),
+                Err(failure) if failure.is_log_damaged && self.options.may_wait() => {
+                    waiting.note_damage(&failure.error)
+                }
+                Err(failure) => return Err(failure.error.into()),
+            }
+        };
+        let member = self.start_member(recovered)?;
+        let lobby = waiting.finish(&member, &self.context);
+        let clients = match self.wait_until_fit(&member, is_adopted, lobby) {
             Ok(()) => self.context.into_client_sockets(self.options)?,
             Err(End::Removed) => {
                 member.stop();
@@ -101,91 +124,36 @@ impl Bootstrap<'_> {
         Ok(Started { member, clients })
     }
 
-    fn choose(&mut self) -> Result<Origin, StartError> {
-        let gather = |options: &MemberOptions| evidence::gather(options, self.discovery.is_some());
-        let mut evidence = gather(self.options);
-        loop {
-            match origin::choose(&evidence) {
-                Step::Take(origin) => return Ok(origin),
-                Step::Refuse(refusal) => return Err(refused(self.options, refusal)),
-                Step::LearnNames => {
-                    self.options.initial_cluster = names::learn(self.options, &mut self.context)?;
-                    evidence.lacks_names = false;
-                }
-                Step::AskSource => evidence.source = Some(standby::ask_source(self.options, &self.context)?),
-                Step::Listen => {
-                    if evidence.wish == Wish::Standby {
-                        // The copy comes next, and may take long.
-                        self.context.close_client_ports();
-                    }
-                    evidence.calling = running_cluster::listen(self.options, &mut self.context)?;
-                }
-            }
-            // A disk may have been mounted during the wait.
-            evidence.on_disk = gather(self.options).on_disk;
-        }
-    }
-
-    fn act(&mut self, origin: &Origin) -> Result<Obtained, StartError> {
-        let options = &mut *self.options;
-        let context = &mut self.context;
-        let mut lobby = None;
-        let directory = match origin {
-            Origin::Own => Directory::open(options)?,
-            Origin::Etcd => {
-                adoption::run(options, context)?;
-                Directory::open(options)?
-            }
-            Origin::Lobby => {
-                let discovery = self
-                    .discovery
-                    .expect("only a member with --discover enters the lobby");
-                lobby = Some(discovery.enter(options, context, self.report)?);
-                Directory::open(options)?
-            }
-            Origin::Standby => {
-                standby::copy_source(options, context)?;
-                Directory::open(options)?
-            }
-            Origin::Announced => Directory::create(options, |_| {
-                announced::join(options, &context.calls, context.runtime.handle())
-            })?,
-            Origin::Admission(caller) => seek_admission(options, context, caller.clone())?,
-            Origin::Initial => {
-                refuse_unfinished_restore(&options.data_dir)
-                    .and_then(|()| refuse_nested_cluster(&options.data_dir))
-                    .map_err(|why| StartError::directory(options, why))?;
-                Directory::create(options, |_| initial::identity(options))?
-            }
-        };
-        Ok(Obtained { directory, lobby })
-    }
-
-    fn start_member(&mut self, directory: Directory) -> Result<Member, ServeError> {
-        let context = &mut self.context;
+    fn open_directory(&mut self) -> Result<Directory, StartError> {
+        let directory = Directory::open(self.options)?;
         let identity = &directory.identity;
         if identity.started {
             // Also if this start fails: the operator may try etcd next.
             fence(self.options);
-        } else if !identity.initial_members.is_empty() {
-            initial::ask_peers(self.options, identity, context)?;
+        } else if !identity.initial_members.is_empty() && !self.options.may_wait() {
+            initial::ask_peers(self.options, identity, &mut self.context)?;
         }
+        Ok(directory)
+    }
+
+    fn start_member(&mut self, recovered: Recovered) -> Result<Member, ServeError> {
+        let context = &mut self.context;
         let peers = PeerSetup {
             calls: context.calls.clone(),
             sockets: context.take_peer_sockets(),
             adoption: adoption::outcome(self.options),
             wanted: self.discovery.map(|discovery| discovery.wanted().into()),
         };
-        let member = Member::start(self.options, context.runtime, directory, peers, self.audit)?;
+        let member = Member::start(self.options, context.runtime, recovered, peers, self.audit)?;
         // A new member has the directory of its log only now.
         fence(self.options);
         Ok(member)
     }
 
     /// Waits until the member may serve clients. Fails if it ends or is stopped first.
-    fn wait_until_fit(&mut self, member: &Member, origin: &Origin, lobby: Option<Lobby>) -> Result<(), End> {
+    fn wait_until_fit(&mut self, member: &Member, is_adopted: bool, lobby: Option<Lobby>) -> Result<(), End> {
         let StartContext { runtime, stopped, .. } = self.context;
-        if *origin == Origin::Etcd && !self.options.shares_peer_port() {
+        if is_adopted && !self.options.shares_peer_port() {
             // etcd's clients would cancel their watches at a member that answers as a learner, or without a leader.
             self.context.close_client_ports();
             runtime.block_on(member.wait_for_data(stopped))?;
@@ -221,64 +189,5 @@ impl Bootstrap<'_> {
             runtime.block_on(member.wait_for_vote(stopped))?;
         }
         Ok(())
-    }
-}
-
-fn seek_admission(
-    options: &MemberOptions,
-    context: &StartContext<'_>,
-    caller: Option<Caller>,
-) -> Result<Directory, StartError> {
-    if let Some(caller) = &caller {
-        tracing::warn!(
-            "member {} of a running cluster expects this member at {}, but the data directory is empty: \
-             this member lost its data; rejoining that cluster instead of starting a new one",
-            caller.name,
-            options.peer_address()
-        );
-    }
-    let endpoints = JoinEndpoint::all(options, caller.map_or(Vec::new(), |caller| caller.addresses));
-    Directory::create(options, |claim| {
-        let joined = self_join::join(
-            options,
-            &context.calls,
-            incarnation()?,
-            &endpoints,
-            context.stopped,
-        );
-        context.runtime.block_on(async {
-            tokio::select! {
-                identity = joined => identity,
-                replaced = claim.anchors.replaced() => Err(StartError::directory(options, replaced.to_string())),
-            }
-        })
-    })
-}
-
-fn refused(options: &MemberOptions, refusal: Refusal) -> StartError {
-    match refusal {
-        Refusal::NoWish => {
-            let why = "it is empty, and this member is not configured to start a cluster (--bootstrap, \
-                       SERVICE_RAFT_LEADER=true) or to join one (--join-through, SERVICE_RAFT_JOIN_ADDR)";
-            refuse_any_content(options)
-                .err()
-                .unwrap_or_else(|| StartError::directory(options, why.to_owned()))
-        }
-        Refusal::StandbyOfSeveral => StartError::other(
-            "a standby of etcd begins with one member; remove --initial-cluster, and add the others with `kvorum member add`",
-        ),
-        Refusal::StandbyWithOnePort => StartError::other(
-            "a standby that begins with several members needs a port for peers; give --listen-peer another one than --listen-client",
-        ),
-        Refusal::StandbyWithStoreElsewhere => StartError::other(
-            "a standby of etcd begins with its store in --data-dir; remove --store-dir, and move the store after the first start",
-        ),
-        Refusal::StandbyExists(caller) => StartError::Other(format!(
-            "cannot begin a new standby: {} is empty, but member {} of a running cluster expects this member; mount its disk, or \
-             run `kvorum member replace {}` and start it as that command says",
-            options.data_dir.display(),
-            caller.name,
-            word(&options.name)
-        )),
     }
 }

@@ -65,6 +65,10 @@ pub(crate) struct Directory {
     pub(crate) identity: Identity,
     /// Whether the log was created during this startup.
     begins: bool,
+    /// Whether opening has failed because the log is damaged beyond repair.
+    pub(crate) is_log_damaged: bool,
+    /// How an operator replaces this member if its log is damaged.
+    replacement: String,
     log_dir: Option<PathBuf>,
     store_dir: Option<PathBuf>,
     pub(crate) claim: Claim,
@@ -95,27 +99,16 @@ impl Directory {
         Ok(directory)
     }
 
-    /// Creates the data directory of a new member. `identify` runs only once the directory is locked and known to be usable,
-    /// because it may change the members of a cluster.
-    pub(crate) fn create(
-        options: &MemberOptions,
-        identify: impl FnOnce(&Claim) -> Result<Identity, StartError>,
-    ) -> Result<Directory, StartError> {
-        let claim = prepare(options)?;
-        refuse_any_content(options)?;
-        let identity = identify(&claim)?;
-        store_first_identity(&options.data_dir, &claim, &identity)?;
-        Ok(Directory::of(options, identity, claim))
-    }
-
     /// The directory of `options`, in which `identity` is stored.
     pub(crate) fn of(options: &MemberOptions, identity: Identity, claim: Claim) -> Directory {
         Directory {
             disk: RealDisk,
             log_disk: LogDisk::default(),
             path: options.data_dir.clone(),
+            replacement: damaged_log::replacement(options, &identity.name),
             identity,
             begins: false,
+            is_log_damaged: false,
             log_dir: options.log_dir.clone(),
             store_dir: options.store_dir.clone(),
             claim,

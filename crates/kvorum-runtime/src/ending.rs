@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use kvorum_options::MemberOptions;
+use tokio::sync::watch;
 
 /// The reason why a member failed to start. Each message is one line.
 #[derive(Debug, thiserror::Error)]
@@ -104,3 +105,24 @@ pub enum End {
 
 /// Callback that stops this member when it turns out to be removed, or to belong to a different cluster than its peers.
 pub(crate) type OnEnd = Arc<dyn Fn(End) + Send + Sync>;
+
+/// The way back to waiting: the member stops, and its process starts anew. Only a new process is sure to hold none of the old files.
+#[derive(Clone, Default)]
+pub(crate) struct Restart(watch::Sender<Option<String>>);
+
+impl Restart {
+    pub(crate) fn request(&self, why: &str) {
+        tracing::warn!("restarting: {why}");
+        self.0.send_replace(Some(why.to_owned()));
+    }
+
+    pub(crate) async fn requested(&self) {
+        // This holds a sender, so the channel stays open.
+        let _ = self.0.subscribe().wait_for(Option::is_some).await;
+    }
+
+    /// Why the restart was requested, if it was.
+    pub(crate) fn reason(&self) -> Option<String> {
+        self.0.borrow().clone()
+    }
+}

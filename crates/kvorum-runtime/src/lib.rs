@@ -29,7 +29,7 @@ mod serve;
 mod threads;
 
 pub use bootstrap::adoption::{SwapError, Unswap, choose_founder};
-pub use bootstrap::evidence::has_data;
+pub use bootstrap::has_data;
 pub use bootstrap::restore;
 pub use bootstrap::restore::{
     Fate, Progress, RestoreOptions, RestoreReport, Restored, SnapshotFormat, SnapshotStatus, SnapshotSummary,

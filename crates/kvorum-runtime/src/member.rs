@@ -7,6 +7,7 @@ pub(crate) mod node_options;
 mod roster;
 pub(crate) mod shutdown;
 mod start;
+pub(crate) mod stored;
 mod withdrawal;
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -34,7 +35,7 @@ use kvorum_port::http::{HttpLimits, HttpServer, Phase};
 use tokio::sync::{oneshot, watch};
 use tonic::Status;
 
-pub(crate) use self::start::PeerSetup;
+pub(crate) use self::start::{PeerSetup, Recovered};
 use crate::backup::RunningBackup;
 use crate::directory::identity::initial_members_by_id;
 use crate::ending::End;

@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use crate::bootstrap::discovery::{self, Discovery};
 use crate::bootstrap::{Bootstrap, StartContext, Started};
 use crate::ending::End;
-use crate::ending::{ServeError, StartError};
+use crate::ending::{Restart, ServeError, StartError};
 use crate::listeners::Listeners;
 use crate::member::availability::{self, Availability};
 use crate::member::drain;
@@ -35,6 +35,7 @@ const AUDIT_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct Observer<'a> {
     listening: Option<Box<dyn FnOnce() + 'a>>,
     availability: Option<Report<'a>>,
+    restart: Option<Box<dyn FnOnce() + 'a>>,
 }
 
 impl<'a> Observer<'a> {
@@ -51,6 +52,14 @@ impl<'a> Observer<'a> {
         self.availability = Some(Box::new(report));
         self
     }
+
+    /// Calls `restart` if the member has stopped in order to wait for its cluster again, as in a recovery. The run then succeeds, and
+    /// the caller should start the member in a new process. Without this, the run fails with an error that says so.
+    #[must_use]
+    pub fn on_restart(mut self, restart: impl FnOnce() + 'a) -> Self {
+        self.restart = Some(Box::new(restart));
+        self
+    }
 }
 
 type Report<'a> = Box<dyn FnMut(&Availability) + 'a>;
@@ -60,9 +69,27 @@ type Report<'a> = Box<dyn FnMut(&Availability) + 'a>;
 /// # Errors
 /// The member cannot start, or fails while running. The error's message gives the cause and the remedy.
 pub fn run_member(
+    options: MemberOptions,
+    make_routes: BuildRoutes<'_>,
+    stop: Pin<Box<dyn Future<Output = ()> + Send>>,
+    mut observer: Observer<'_>,
+) -> Result<(), ServeError> {
+    let restart = Restart::default();
+    let on_restart = observer.restart.take();
+    let result = run(options, make_routes, stop, &restart, observer);
+    let Some(why) = restart.reason() else {
+        return result;
+    };
+    let on_restart = on_restart.ok_or_else(|| ServeError::Fatal(format!("{why}; start it again")))?;
+    on_restart();
+    Ok(())
+}
+
+fn run(
     mut options: MemberOptions,
     make_routes: BuildRoutes<'_>,
     stop: Pin<Box<dyn Future<Output = ()> + Send>>,
+    restart: &Restart,
     mut observer: Observer<'_>,
 ) -> Result<(), ServeError> {
     let discovery = Discovery::configure(&mut options)?;
@@ -80,16 +107,22 @@ pub fn run_member(
     let audit = Audit::start(&options.audit, &options.name).map_err(StartError::other)?;
     let runtime = replica_runtime()?;
     let (notify, mut stopped) = watch::channel(false);
+    let restarting = restart.clone();
     runtime.spawn(async move {
-        stop.await;
+        tokio::select! {
+            () = stop => {}
+            () = restarting.requested() => {}
+        }
         notify.send_replace(true);
     });
     if runtime.block_on(delay(options.start_delay, &stopped))? {
         return Ok(());
     }
     let calls = listeners.calls(&options);
+    let mut context = StartContext::new(&options, listeners, &runtime, &stopped);
+    context.restart = restart.clone();
     let bootstrap = Bootstrap {
-        context: StartContext::new(&options, listeners, &runtime, &stopped),
+        context,
         options: &mut options,
         discovery: discovery.as_ref(),
         audit: &audit,
@@ -143,6 +176,9 @@ pub fn run_member(
     });
     if end == End::Removed && discovery.is_some() {
         discovery::note_removal(&options, &member.handle.status());
+    }
+    if restart.reason().is_some() {
+        options.stop_delay = Duration::ZERO;
     }
     let result = finish_requests(end, &options, &member, server, &runtime);
     member.stop();

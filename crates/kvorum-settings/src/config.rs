@@ -186,6 +186,8 @@ impl Configuration {
                 .notes
                 .push(format!("read variables from {}", file.display()));
         }
+        // Each replaced system has defaults of its own.
+        config.settings.serve.formation.starts_as_replaced = !words.defaults.is_empty();
         config.warnings.extend(words.warnings);
         config.warnings.extend(environment.warnings);
         config.warnings.extend(variables.file_warnings());

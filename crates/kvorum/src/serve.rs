@@ -166,9 +166,15 @@ pub fn run_member(run: Run, on_error: impl FnOnce(&ServeError, &str)) -> Result<
     if run.until_stdin_closes {
         stop.on_stdin_closed(options.stop_delay + options.drain_timeout);
     }
-    let mut observer = Observer::default();
+    let mut must_restart = false;
+    let mut observer = Observer::default().on_restart(|| must_restart = true);
     if let Some(mut supervisor) = notify::Supervisor::find() {
         observer = observer.on_availability(move |now| supervisor.report(now));
     }
-    serve(options, stop.requested(), observer).map_err(failed)
+    serve(options, stop.requested(), observer).map_err(failed)?;
+    if must_restart && !stop.is_requested() {
+        drop(temporary);
+        return Err(process::start_anew());
+    }
+    Ok(())
 }

@@ -25,6 +25,9 @@ pub struct ClusterArgs {
 enum Action {
     /// Bootstrap a cluster from empty members; changes nothing if it exists
     Found {
+        /// Bootstrap an empty cluster although a backup, a peer or data that was set aside shows that a cluster existed
+        #[arg(long)]
+        force: bool,
         #[command(flatten)]
         patience: Patience,
         #[command(flatten)]
@@ -52,7 +55,11 @@ enum Action {
 pub fn run(ClusterArgs { action }: ClusterArgs) -> Result<(), Failure> {
     block_on(async {
         match action {
-            Action::Found { patience, client } => found(patience, client).await,
+            Action::Found {
+                force,
+                patience,
+                client,
+            } => found(force, patience, client).await,
             Action::Resize {
                 size,
                 patience,
@@ -62,7 +69,7 @@ pub fn run(ClusterArgs { action }: ClusterArgs) -> Result<(), Failure> {
     })
 }
 
-async fn found(patience: Patience, args: ClientArgs) -> Result<(), Failure> {
+async fn found(force: bool, patience: Patience, args: ClientArgs) -> Result<(), Failure> {
     // There are no users before there is a cluster.
     let mut identity = args.identity()?;
     identity.credentials = None;
@@ -70,7 +77,11 @@ async fn found(patience: Patience, args: ClientArgs) -> Result<(), Failure> {
     let attempt = async || {
         // A new client looks the names up again, and may reach another member.
         let client = identity.client(endpoints.clone(), args.timeout.unwrap_or(FOUND_TIMEOUT))?;
-        match client.cluster_found().await?.waits_for {
+        let response = match force {
+            true => client.cluster_found_by_force().await?,
+            false => client.cluster_found().await?,
+        };
+        match response.waits_for {
             nothing if nothing.is_empty() => Ok(()),
             why => Err(Setback::Waits(why)),
         }

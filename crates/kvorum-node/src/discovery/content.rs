@@ -85,6 +85,8 @@ pub struct Evidence {
     pub met_other: Option<u128>,
     /// Whether a founded-file, or data that is set aside, shows that a cluster existed.
     pub remembers: bool,
+    /// Whether the log is damaged beyond repair. The member may have lost votes and entries, so it must never run under its ID again.
+    pub is_damaged: bool,
 }
 
 impl Evidence {
@@ -92,7 +94,9 @@ impl Evidence {
     pub fn holding(&self) -> Holding {
         match self.owner {
             Some(owner) if !owner.has_token => Holding::Foreign,
-            Some(owner) if self.removed == Some(owner.incarnation) => Holding::Obsolete(owner.uuid),
+            Some(owner) if self.is_damaged || self.removed == Some(owner.incarnation) => {
+                Holding::Obsolete(owner.uuid)
+            }
             Some(owner) => Holding::Data(owner.uuid),
             None if self.remembers => Holding::Memory,
             None => Holding::Nothing,

@@ -146,7 +146,9 @@ impl Acquaintance {
                 level: self.feature_level,
             });
         }
-        if self.recorded(id) == 0 {
+        // A member that only asks may never create the directory that it names.
+        let only_asks = hello.boot == 0 && hello.feature_level == 0;
+        if self.recorded(id) == 0 && !only_asks {
             self.seen.entry(id).or_insert(hello.incarnation);
         }
         self.check_data(id, hello.incarnation, &hello.name)
@@ -165,6 +167,14 @@ impl Acquaintance {
                 name: name.to_owned(),
             }),
         }
+    }
+
+    /// The peer addresses that the cluster's records have for a member.
+    pub(super) fn recorded_addresses(&self, id: MemberId) -> Vec<String> {
+        self.members
+            .get(&id)
+            .map(|member| member.peer_addresses.clone())
+            .unwrap_or_default()
     }
 
     fn recorded(&self, id: MemberId) -> u128 {

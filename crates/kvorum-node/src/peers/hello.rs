@@ -38,7 +38,7 @@ pub struct Hello {
     pub name: String,
     /// Where the others reach it, as `host:port`.
     pub addresses: Vec<String>,
-    /// Where it met the others, by their own word.
+    /// Where it met the others, by their own word. The answer to a joiner also says where the cluster expects that joiner.
     pub others: BTreeMap<MemberId, Vec<String>>,
 }
 

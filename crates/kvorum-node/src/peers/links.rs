@@ -215,7 +215,10 @@ impl Links {
     pub fn receive(&mut self, hello: &Hello) -> Result<Hello, Rejection> {
         self.judge(hello)?;
         if hello.member == 0 {
-            return Ok(self.hello(self.acquaintance.awaited(hello)?));
+            let id = self.acquaintance.awaited(hello)?;
+            let mut answer = self.hello(id);
+            answer.others.insert(id, self.acquaintance.recorded_addresses(id));
+            return Ok(answer);
         }
         if hello.boot != 0 {
             self.take_for(hello, hello.addresses.clone());

@@ -541,6 +541,21 @@ pub struct PeerReportResponse {
     #[prost(message, optional, tag = "3")]
     pub top: ::core::option::Option<TopResponse>,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FoundRequest {
+    /// Also permits it against evidence of an earlier cluster.
+    #[prost(bool, tag = "1")]
+    pub force: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SurveyRequest {
+    /// The caller's ID, if it has data.
+    #[prost(uint64, tag = "1")]
+    pub member_id: u64,
+    /// An operator has just forced the founding at the caller.
+    #[prost(bool, tag = "2")]
+    pub is_forced: bool,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SurveyResponse {
     #[prost(string, tag = "1")]
@@ -580,6 +595,9 @@ pub struct SurveyResponse {
     /// The UUID of the cluster that its own replaces, or 16 zeros. Versions before 0.5.0 send none of these three fields.
     #[prost(bytes = "bytes", tag = "14")]
     pub replaces: ::prost::bytes::Bytes,
+    /// It waits with data that was set aside.
+    #[prost(bool, tag = "15")]
+    pub has_set_aside: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DataExtent {

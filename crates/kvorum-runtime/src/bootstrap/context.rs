@@ -8,7 +8,7 @@ use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
 use super::peer_port::PeerPort;
-use crate::ending::{ServeError, StartError};
+use crate::ending::{Restart, ServeError, StartError};
 use crate::listeners::{ClientListener, Listeners};
 use crate::peers::dial::Calls;
 
@@ -16,10 +16,11 @@ use crate::peers::dial::Calls;
 pub(crate) struct StartContext<'a> {
     pub(super) runtime: &'a Runtime,
     pub(super) stopped: &'a watch::Receiver<bool>,
+    pub(crate) restart: Restart,
     pub(super) listeners: Listeners,
     pub(super) calls: Calls,
     pub(super) peer_port: PeerPort,
-    /// `None` in an ordinary restart: peers then wait for the running member instead of being refused.
+    /// While this is `None`, the connections of peers queue for the running member.
     peer_server: Option<HttpServer>,
     has_closed_clients: bool,
 }
@@ -34,6 +35,7 @@ impl<'a> StartContext<'a> {
         StartContext {
             runtime,
             stopped,
+            restart: Restart::default(),
             calls: listeners.calls(options),
             listeners,
             peer_port: PeerPort::new(&options.name),
@@ -44,21 +46,19 @@ impl<'a> StartContext<'a> {
 
     /// Introduces this member to its peers from now on, and tells them `why` it does nothing else.
     pub(super) fn answer_peers(&mut self, why: &'static str) -> Result<(), StartError> {
-        self.peer_port.explain(why);
-        match self.peer_server {
-            Some(_) => Ok(()),
-            None => self.answer_peers_with(why, RoutesBuilder::default()),
-        }
+        self.answer_peers_with(why, RoutesBuilder::default())
     }
 
-    /// Like [`Self::answer_peers`], with `more` services.
+    /// Like [`Self::answer_peers`], with `more` services unless the member answers already.
     pub(super) fn answer_peers_with(
         &mut self,
         why: &'static str,
         more: RoutesBuilder,
     ) -> Result<(), StartError> {
         self.peer_port.explain(why);
-        self.peer_server = Some(self.peer_port.serve(&self.listeners, more)?);
+        if self.peer_server.is_none() {
+            self.peer_server = Some(self.peer_port.serve(&self.listeners, more)?);
+        }
         Ok(())
     }
 
@@ -72,6 +72,15 @@ impl<'a> StartContext<'a> {
     pub(super) fn close_client_ports(&mut self) {
         self.listeners.clients.retain(|client| client.is_shared);
         self.has_closed_clients = true;
+    }
+
+    /// Undoes [`Self::close_client_ports`], so that a member that must wait can tell its clients why.
+    pub(super) fn reopen_client_ports(&mut self, options: &MemberOptions) -> Result<(), StartError> {
+        if self.has_closed_clients && !options.shares_peer_port() {
+            self.listeners.clients = Listeners::open_clients(options).map_err(StartError::other)?;
+            self.has_closed_clients = false;
+        }
+        Ok(())
     }
 
     /// The sockets for clients, opened again if they were closed.

@@ -1,42 +1,30 @@
-//! Carries out what [`kvorum_node::discovery`] decides: a member waits in the *lobby* until it can found, join or return.
+//! What only a member with `--discover` needs: its roster, and its questions to the others once it runs.
 
-mod advice;
-mod lobby;
-mod survey;
-mod volume;
+pub(super) mod advice;
+pub(super) mod survey;
 
 use std::cell::Cell;
 use std::time::Duration;
 
 use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_node::NodeStatus;
-use kvorum_node::discovery::{Holding, Obstacle, Standing, Step, Wanted, is_formed, next};
+use kvorum_node::discovery::{Standing, Step, Wanted, is_formed, next};
 use kvorum_options::MemberOptions;
 use kvorum_options::formation::Roster;
 use kvorum_options::pace::Pace;
+use kvorum_proto::current::SurveyRequest;
 use tokio::sync::watch;
 
-pub(super) use self::lobby::Lobby;
 use self::survey::Survey;
-use self::volume::Volume;
-use crate::bootstrap::context::StartContext;
-use crate::directory::incarnation;
+use super::waiting::{Lobby, Report, volume};
 use crate::ending::{End, StartError};
 use crate::member::Member;
-use crate::member::availability::Availability;
 use crate::peers::dial::Calls;
 
-/// The pause between two surveys of a waiting member.
-const PAUSE: Duration = Duration::from_millis(250);
-/// The same for a running member without a leader.
+/// The pause between two surveys of a running member without a leader.
 const RUNNING_PAUSE: Duration = Duration::from_secs(2);
-/// Files that have changed must rest this long before a waiting member uses them: somebody may still be copying.
-const REST: Duration = Duration::from_secs(2);
 /// How often a started member checks whether it may serve.
 const POLL: Duration = Duration::from_millis(20);
-
-/// Tells a supervisor how the member is.
-pub(super) type Report<'a> = &'a mut dyn FnMut(&Availability);
 
 /// A member that finds its cluster by itself.
 pub(crate) struct Discovery {
@@ -91,84 +79,14 @@ impl Discovery {
         Wanted::new(names.collect(), self.roster.size).replacing(self.replaces.get())
     }
 
-    /// Returns when the data directory has an identity with which the member can start. Waits without a time limit. The lobby goes
-    /// on answering clients until it is dropped.
-    ///
-    /// # Errors
-    /// The directory or the snapshot cannot be used, or the member is asked to stop.
-    pub(crate) fn enter(
-        &self,
-        options: &MemberOptions,
-        context: &mut StartContext<'_>,
-        report: Report<'_>,
-    ) -> Result<Lobby, StartError> {
-        let mut volume = Volume::open(options)?;
-        let lobby = Lobby::open(options, self, volume.holding()?, &context.listeners)?;
-        context.answer_peers_with("this member has not found its cluster yet", lobby.for_peers())?;
-        let mut survey = Survey::new(&self.token, &self.roster, context.calls.clone());
-        let incarnation = incarnation()?;
-        loop {
-            let evidence = volume.evidence()?;
-            lobby.hold(evidence.holding(), volume.content());
-            let mut own = lobby.standing();
-            own.replaces = volume.replaces()?;
-            own.has_met_other = evidence.has_met_other();
-            let answers = context.unless_stopped(survey.ask(volume.member(), own))?;
-            if volume.has_changed() {
-                drop(volume);
-                context.unless_stopped(files_at_rest(options, &lobby, report))?;
-                volume = Volume::open(options)?;
-                continue;
-            }
-            let objection = volume.objection().filter(|_| self.roster.own == 0);
-            let why = match (next(self.roster.own, &answers), objection) {
-                (Step::Return, _) => break,
-                (Step::Found | Step::Wait(Obstacle::AllLost | Obstacle::NoPermission), Some(objection)) => {
-                    objection
-                }
-                (Step::Found, None) => {
-                    lobby.wait_for("this member bootstraps the cluster", report);
-                    break volume.found()?;
-                }
-                (Step::Join(leader, uuid), _) => {
-                    match context.unless_stopped(survey.admission(leader, uuid, incarnation))? {
-                        Ok(identity) => {
-                            let history = context.unless_stopped(survey.history(leader, uuid))?;
-                            if volume.has_changed() {
-                                continue;
-                            }
-                            let replaces = answers[leader].as_ref().map_or(0, |leader| leader.replaces);
-                            break volume.join(identity, &history, replaces)?;
-                        }
-                        Err(status) => advice::not_admitted(&self.roster.members[leader].name, &status),
-                    }
-                }
-                (Step::Retire, _) => {
-                    volume.note_removal()?;
-                    continue;
-                }
-                (Step::Wait(obstacle), _) => {
-                    if matches!(obstacle, Obstacle::OtherCluster(_)) {
-                        volume.note_other(true)?;
-                    }
-                    // The next answers, and the next advice, name the revision.
-                    volume.read();
-                    advice::advice(&obstacle, &self.roster, &answers, &survey, &volume)
-                }
-                (step, _) => unreachable!("{step:?} is not carried out"),
-            };
-            lobby.wait_for(&why, report);
-            context.unless_stopped(async { tokio::time::sleep(self.pace.of(PAUSE)).await })?;
-        }
-        volume.note_other(false)?;
-        volume.remember()?;
-        self.replaces.set(volume.replaces()?);
-        let holding = volume.holding()?;
-        lobby.hold(holding, volume.content());
-        if let Holding::Data(uuid) = holding {
-            self.uuid.set(uuid);
-        }
-        Ok(lobby)
+    pub(super) fn survey(&self, calls: Calls) -> Survey<'_> {
+        Survey::new(&self.token, &self.roster, calls)
+    }
+
+    /// Takes the UUID in the identity with which the member starts, and that of the cluster that its own replaces.
+    pub(super) fn start_with(&self, uuid: u128, replaces: u128) {
+        self.uuid.set(uuid);
+        self.replaces.set(replaces);
     }
 
     /// Waits until the started member may serve clients. Fails if it ends or is stopped first.
@@ -204,7 +122,7 @@ impl Discovery {
     /// Returns if the cluster has removed this running member. Its peers may all have been replaced since, and then cannot tell it
     /// through Raft's connections.
     pub(crate) async fn removal(&self, calls: Calls, handle: &ReplicaHandle) {
-        let mut survey = Survey::new(&self.token, &self.roster, calls);
+        let mut survey = self.survey(calls);
         let (wanted, mut is_told) = (self.wanted(), false);
         loop {
             tokio::time::sleep(self.pace.of(RUNNING_PAUSE)).await;
@@ -214,7 +132,11 @@ impl Discovery {
                 continue;
             }
             let own = Standing::of(&status, &wanted, &self.token, self.uuid.get(), 0);
-            let answers = survey.ask(status.id, own).await;
+            let request = SurveyRequest {
+                member_id: status.id,
+                is_forced: false,
+            };
+            let answers = survey.ask(request, own).await;
             if next(self.roster.own, &answers) == Step::Retire {
                 return;
             }
@@ -222,21 +144,6 @@ impl Discovery {
                 tracing::warn!("{text}");
                 is_told = true;
             }
-        }
-    }
-}
-
-/// Waits until the member's files no longer change.
-async fn files_at_rest(options: &MemberOptions, lobby: &Lobby, report: Report<'_>) {
-    tracing::info!("the data directory has changed; reading it again");
-    // It may have data now, so nobody may found a cluster meanwhile.
-    lobby.hold(Holding::Data(0), None);
-    loop {
-        lobby.wait_for("the files in the data directory are changing", report);
-        let before = volume::listing(options);
-        tokio::time::sleep(REST).await;
-        if volume::listing(options) == before {
-            return;
         }
     }
 }

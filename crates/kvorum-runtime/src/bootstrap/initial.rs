@@ -31,7 +31,7 @@ pub(super) fn identity(options: &MemberOptions) -> Result<Identity, StartError> 
 }
 
 /// Detects data loss when an initial member starts with an empty directory. Asks the other initial members whether this
-/// member has run before, and fails if so.
+/// member has run before, and fails if so. This is for members that start as etcd or a replaced system does, and so may not wait.
 pub(super) fn ask_peers(
     options: &MemberOptions,
     identity: &Identity,

@@ -1,89 +1,58 @@
-//! Chooses where a starting member gets its data, without IO.
+//! The one decision of a start, without IO: where the member gets its data, or why it waits.
 //!
-//! What is on the disk outranks the options: options that found, copy or join count only for a directory without data.
+//! - What is on the disk outranks the options. Options that bootstrap, copy or join count only for a directory without data.
+//! - An empty member never bootstraps against evidence of a cluster, unless an operator forces it or names the initial data.
+//! - An empty member joins a cluster that expects it. A member with data gives it up only for its own cluster.
+//!
+//! [`choose`] asks for the evidence that it lacks, so a start sends only the questions whose answers matter.
+
+#[cfg(test)]
+mod tests;
 
 use kvorum_follow::SourceKind;
+use kvorum_node::discovery::{self, Standing};
 
-/// What the data directory holds.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum OnDisk {
-    #[default]
-    Nothing,
-    /// The files of etcd, or a takeover that has not got the state of its cluster yet.
-    Etcd,
-    /// An identity without a log: the first start was interrupted.
-    Identity,
-    /// The data of a member. An identity that cannot be read counts, too.
-    Member,
-}
-
-/// How the options want a member without data to get some.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Wish {
-    #[default]
-    None,
-    /// `--discover`
-    Discover,
-    /// `--join`
-    Join,
-    /// `--join-through`
-    JoinThrough,
-    /// `--standby-of`
-    Standby,
-    /// `--bootstrap`
-    Found,
-}
-
-/// A member of a running cluster that expects this member.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Caller {
-    pub(super) name: String,
-    pub(super) addresses: Vec<String>,
-}
-
-/// Who has called at the peer port.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) enum Calling {
-    /// The member has not listened.
-    #[default]
-    Unknown,
-    Nobody,
-    Member(Caller),
-}
-
-/// All that the choice depends on.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Evidence {
-    pub(super) on_disk: OnDisk,
-    pub(super) wish: Wish,
-    pub(super) calling: Calling,
-    /// What `--standby-of` leads to, once the member has asked.
-    pub(super) source: Option<SourceKind>,
-    pub(super) listens_before_founding: bool,
-    /// The options list an initial member only by address, and no state has its name.
-    pub(super) lacks_names: bool,
-    pub(super) has_other_initial_members: bool,
-    pub(super) shares_peer_port: bool,
-    pub(super) has_store_elsewhere: bool,
-}
+use super::evidence::{Answer, Backup, Caller, Calling, Evidence, Invitation, OnDisk, Peer, Wish};
 
 /// Where the data comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Origin {
     /// The member's own directory.
     Own,
-    /// The directories of etcd, from which [`kvorum_node::adoption`] chooses.
-    Etcd,
-    /// Whatever [`kvorum_node::discovery`] decides.
-    Lobby,
     /// A snapshot of the etcd that this cluster is to copy. A standby of kvorum is founded empty, and filled through its log.
     Standby,
     /// A cluster to which an administrator has added the member.
-    Announced,
+    Announced(Invitation),
     /// A cluster that the member asks for admission, through `--join-through` or through a caller.
     Admission(Option<Caller>),
-    /// Nowhere: it is an initial member of a new cluster.
+    /// The cluster with this UUID, whose leader has this ordinal in `--discover`.
+    Discovered { leader: usize, uuid: u128 },
+    /// The initial backup or snapshot, or nowhere: it is an initial member of a new cluster.
     Initial,
+}
+
+/// Why a member waits. An obstacle may go away without a restart of the member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Obstacle {
+    /// The answer of this peer shows that a cluster exists, or has existed.
+    Peer(Peer),
+    /// This member, or the one with this ordinal, has data that was set aside.
+    SetAside(Option<usize>),
+    /// The backup location belongs to the cluster with this UUID.
+    Backup(u128),
+    /// A peer that may know of a cluster has given no final answer yet.
+    Grace,
+    NotExpected,
+    /// The cluster of this caller has refused to admit the member, for this reason.
+    NotAdmitted(Caller, String),
+    /// The first member of a standby keeps its flags when it loses its disk, and would found a second one.
+    StandbyExists(Caller),
+    /// The recovered cluster with this UUID does not admit the member yet.
+    Successor(u128),
+    DamagedLog,
+    /// See [`Evidence::objection`].
+    Objection(String),
+    Discovery(discovery::Obstacle),
 }
 
 /// Why a member without data does not start.
@@ -94,129 +63,218 @@ pub(super) enum Refusal {
     /// Its members could not meet while the client port waits for the first copy.
     StandbyWithOnePort,
     StandbyWithStoreElsewhere,
-    /// The first member of a standby keeps its flags when it loses its disk, and would found a second one.
-    StandbyExists(Caller),
+}
+
+/// Evidence that the choice lacks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Question {
+    Peers,
+    Backup,
+    /// Listen for calls of a running cluster.
+    Callers,
+    Source,
 }
 
 /// What to do next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// Ask the initial members for their names, and choose again.
+    Ask(Question),
+    /// Ask the initial members for their names, which complete the options.
     LearnNames,
-    /// Listen for calls of a running cluster, and choose again.
-    Listen,
-    /// Ask the source what it is, and choose again.
-    AskSource,
+    /// Remove the files of a directory that is [unused](OnDisk::Unused).
+    Discard,
+    /// Note that the cluster has removed this member.
+    Retire,
     Take(Origin),
+    Wait(Obstacle),
     Refuse(Refusal),
 }
 
 pub(super) fn choose(evidence: &Evidence) -> Step {
+    let joins_through = evidence.wish == Wish::JoinThrough && evidence.successor.is_none();
+    let asks_peers = match evidence.on_disk {
+        OnDisk::Member(_) | OnDisk::Damaged(_) => evidence.may_wait,
+        _ => evidence.wish == Wish::Join || evidence.may_wait && !joins_through,
+    };
+    let peers = evidence.peers.as_deref().unwrap_or_default();
     match (evidence.on_disk, evidence.wish) {
-        (OnDisk::Etcd, _) => Step::Take(Origin::Etcd),
-        // Even with data: the cluster may have removed this member, or another cluster may have replaced it.
-        (_, Wish::Discover) => Step::Take(Origin::Lobby),
-        (OnDisk::Nothing | OnDisk::Identity, Wish::Standby) => begin_standby(evidence),
         _ if evidence.lacks_names => Step::LearnNames,
-        (OnDisk::Member, _) => Step::Take(Origin::Own),
+        (OnDisk::Outdated, _) => Step::Discard,
+        (_, Wish::Discover(own)) => discover(evidence, own),
+        _ if asks_peers && evidence.peers.is_none() => Step::Ask(Question::Peers),
+        (OnDisk::Member(uuid), _) => replacement(uuid, peers).unwrap_or(Step::Take(Origin::Own)),
+        (OnDisk::Damaged(uuid), _) => replacement(uuid, peers).unwrap_or(Step::Wait(Obstacle::DamagedLog)),
+        _ => without_data(evidence, peers),
+    }
+}
+
+/// The step of a member with data whose own cluster has removed it, and expects a new member in its place.
+fn replacement(uuid: u128, peers: &[Peer]) -> Option<Step> {
+    peers
+        .iter()
+        .filter(|peer| peer.answer == Answer::Removed)
+        .filter_map(Peer::firm_invitation)
+        .find(|invitation| invitation.cluster_uuid == uuid)
+        .map(|invitation| Step::Take(Origin::Announced(invitation)))
+}
+
+fn without_data(evidence: &Evidence, peers: &[Peer]) -> Step {
+    let mut invitations = peers.iter().filter_map(|peer| match evidence.wish {
+        // A cluster of one that has added a voter has no leader until that voter runs.
+        Wish::Join => peer.invitation,
+        _ => peer.firm_invitation(),
+    });
+    if let Some(invitation) = invitations.find(|invitation| may_join(evidence, invitation.cluster_uuid)) {
+        return Step::Take(Origin::Announced(invitation));
+    }
+    if let Some(successor) = evidence.successor {
+        return Step::Wait(Obstacle::Successor(successor));
+    }
+    match (evidence.on_disk, evidence.wish) {
         // An interrupted join is repeated, because the cluster may have given up the first attempt.
-        (_, Wish::Join) => Step::Take(Origin::Announced),
+        (_, Wish::Join) => Step::Wait(Obstacle::NotExpected),
         (_, Wish::JoinThrough) => Step::Take(Origin::Admission(None)),
+        (OnDisk::Unused, _) => bootstrap(evidence, peers),
+        (_, Wish::Standby) => begin_standby(evidence, peers),
         (OnDisk::Identity, _) => Step::Take(Origin::Own),
-        (OnDisk::Nothing, Wish::Found) => found(evidence),
-        (OnDisk::Nothing, Wish::None) => Step::Refuse(Refusal::NoWish),
+        (_, Wish::None) if peers.is_empty() => Step::Refuse(Refusal::NoWish),
+        (_, Wish::None) => Step::Wait(Obstacle::NotExpected),
+        _ => match evidence.calling.clone() {
+            Calling::Unknown if evidence.listens_before_founding => Step::Ask(Question::Callers),
+            Calling::Member(caller) => Step::Take(Origin::Admission(Some(caller))),
+            Calling::Refusing(caller, why) => Step::Wait(Obstacle::NotAdmitted(caller, why)),
+            Calling::Unknown | Calling::Nobody => bootstrap(evidence, peers),
+        },
     }
 }
 
-fn found(evidence: &Evidence) -> Step {
-    match &evidence.calling {
-        Calling::Member(caller) => Step::Take(Origin::Admission(Some(caller.clone()))),
-        Calling::Unknown if evidence.listens_before_founding => Step::Listen,
-        _ => Step::Take(Origin::Initial),
-    }
+fn may_join(evidence: &Evidence, uuid: u128) -> bool {
+    evidence.successor.is_none_or(|successor| successor == uuid)
 }
 
-fn begin_standby(evidence: &Evidence) -> Step {
+fn begin_standby(evidence: &Evidence, peers: &[Peer]) -> Step {
     let is_alone = !evidence.has_other_initial_members;
     match (&evidence.calling, evidence.source) {
-        (Calling::Unknown, _) if is_alone || evidence.listens_before_founding => Step::Listen,
-        (Calling::Member(caller), _) => Step::Refuse(Refusal::StandbyExists(caller.clone())),
-        (_, None) => Step::AskSource,
+        (Calling::Unknown, _) if is_alone || evidence.listens_before_founding => Step::Ask(Question::Callers),
+        (Calling::Member(caller) | Calling::Refusing(caller, _), _) => {
+            Step::Wait(Obstacle::StandbyExists(caller.clone()))
+        }
+        (_, None) => match objector(peers).filter(|_| !evidence.is_forced) {
+            // The member may be replaced while its source is down.
+            Some(peer) => Step::Wait(Obstacle::Peer(peer.clone())),
+            None => Step::Ask(Question::Source),
+        },
         (_, Some(SourceKind::Etcd)) if !is_alone => Step::Refuse(Refusal::StandbyOfSeveral),
         (_, Some(SourceKind::Etcd)) if evidence.has_store_elsewhere => {
             Step::Refuse(Refusal::StandbyWithStoreElsewhere)
         }
         (_, Some(SourceKind::Etcd)) => Step::Take(Origin::Standby),
         _ if !is_alone && evidence.shares_peer_port => Step::Refuse(Refusal::StandbyWithOnePort),
-        _ if evidence.lacks_names => Step::LearnNames,
-        _ if evidence.on_disk == OnDisk::Identity => Step::Take(Origin::Own),
-        _ => Step::Take(Origin::Initial),
+        _ => bootstrap(evidence, peers),
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// All evidence that a member with this directory can have.
-    fn all(on_disk: OnDisk) -> Vec<Evidence> {
-        let caller = Caller {
-            name: "b".to_owned(),
-            addresses: Vec::new(),
-        };
-        let mut all = Vec::new();
-        for wish in [
-            Wish::None,
-            Wish::Discover,
-            Wish::Join,
-            Wish::JoinThrough,
-            Wish::Standby,
-            Wish::Found,
-        ] {
-            for calling in [Calling::Unknown, Calling::Nobody, Calling::Member(caller.clone())] {
-                all.extend((0..96).map(|bits: usize| Evidence {
-                    on_disk,
-                    wish,
-                    calling: calling.clone(),
-                    listens_before_founding: bits & 1 != 0,
-                    lacks_names: bits & 2 != 0,
-                    has_other_initial_members: bits & 4 != 0,
-                    has_store_elsewhere: bits & 8 != 0,
-                    shares_peer_port: bits & 16 != 0,
-                    source: [None, Some(SourceKind::Etcd), Some(SourceKind::Site)][bits / 32],
-                }));
-            }
-        }
-        all
+/// The step of an initial member of `--initial-cluster`.
+fn bootstrap(evidence: &Evidence, peers: &[Peer]) -> Step {
+    let begin = match evidence.on_disk {
+        OnDisk::Nothing => Step::Take(Origin::Initial),
+        _ => Step::Take(Origin::Own),
+    };
+    // No force helps against a working cluster that knows this member: the others stay in that cluster.
+    let is_final = |peer: &Peer| peer.has_leader && peer.knows_member();
+    if let Some(peer) = objector(peers).filter(|peer| !evidence.is_forced || is_final(peer)) {
+        return Step::Wait(Obstacle::Peer(peer.clone()));
+    }
+    if !evidence.may_wait || evidence.is_forced || peers.iter().any(Peer::welcomes) {
+        return begin;
     }
 
-    #[test]
-    fn no_option_replaces_data() {
-        for evidence in all(OnDisk::Member) {
-            let keeps = matches!(
-                choose(&evidence),
-                Step::LearnNames | Step::Take(Origin::Own | Origin::Lobby)
-            );
-            assert!(keeps, "{evidence:?}");
-        }
-        for evidence in all(OnDisk::Etcd) {
-            assert_eq!(choose(&evidence), Step::Take(Origin::Etcd));
-        }
+    let set_aside = peers.iter().find(|peer| peer.answer == Answer::SetAside);
+    let set_aside = set_aside.map(|peer| Obstacle::Peer(peer.clone()));
+    if let Some(step) = earlier_data(evidence, set_aside, peers) {
+        return step;
     }
 
-    #[test]
-    fn member_that_a_cluster_expects_founds_nothing_and_no_question_is_repeated() {
-        for evidence in all(OnDisk::Nothing) {
-            let is_right = match choose(&evidence) {
-                Step::Take(Origin::Standby) => evidence.calling == Calling::Nobody,
-                Step::Take(Origin::Initial) => !matches!(evidence.calling, Calling::Member(_)),
-                Step::Take(Origin::Own) => false,
-                Step::Listen => evidence.calling == Calling::Unknown,
-                Step::AskSource => evidence.source.is_none(),
-                Step::LearnNames => evidence.lacks_names,
-                _ => true,
-            };
-            assert!(is_right, "{evidence:?}");
+    // A survivor may be starting, or replaying its log. Only a member that completes a quorum needs to wait for it.
+    let answering = peers.iter().filter(|peer| peer.answer != Answer::Silent).count();
+    let completes_quorum = 2 * (answering + 1) > peers.len() + 1;
+    let may_object = |peer: &Peer| matches!(peer.answer, Answer::Silent | Answer::Accepts(1..));
+    if completes_quorum && !evidence.is_grace_over && peers.iter().any(may_object) {
+        return Step::Wait(Obstacle::Grace);
+    }
+    begin
+}
+
+/// A peer whose answer shows that this member must not run as an initial member. One with a leader comes first.
+pub(super) fn objector(peers: &[Peer]) -> Option<&Peer> {
+    let is_welcome = peers.iter().any(Peer::welcomes);
+    let has_cluster = |peer: &Peer| matches!(peer.answer, Answer::OtherCluster | Answer::HasData);
+    peers
+        .iter()
+        .filter(|peer| peer.knows_member() || has_cluster(peer) && !is_welcome)
+        .min_by_key(|peer| (!peer.knows_member(), !peer.has_leader))
+}
+
+/// The step that precedes or prevents a bootstrap because of data that was set aside, here or `elsewhere`, or because of a backup.
+fn earlier_data(evidence: &Evidence, elsewhere: Option<Obstacle>, peers: &[Peer]) -> Option<Step> {
+    // A standby serves nothing before it has the data of its primary.
+    if evidence.is_standby {
+        return None;
+    }
+    let here = evidence.has_set_aside.then_some(Obstacle::SetAside(None));
+    match (here.or(elsewhere), evidence.backup) {
+        (Some(obstacle), _) => Some(Step::Wait(obstacle)),
+        (None, Backup::Unknown) => Some(Step::Ask(Question::Backup)),
+        (None, Backup::Of(uuid)) if peers.iter().all(|peer| peer.answer != Answer::Accepts(uuid)) => {
+            Some(Step::Wait(Obstacle::Backup(uuid)))
         }
+        (None, _) => None,
+    }
+}
+
+/// The step of a member with `--discover`. The peers' standings decide, unless other evidence forbids what they suggest.
+fn discover(evidence: &Evidence, own: usize) -> Step {
+    use discovery::Obstacle::{AllLost, Founder, NoPermission, OtherCluster};
+    use discovery::Step::{Found, Join, Retire, Return, Wait};
+
+    let Some(standings) = &evidence.standings else {
+        return Step::Ask(Question::Peers);
+    };
+    let suggested = discovery::next(own, standings);
+    let is_damaged = matches!(evidence.on_disk, OnDisk::Damaged(_));
+    let could_found = matches!(suggested, Found | Wait(AllLost | NoPermission | Founder));
+    let is_astray = could_found || matches!(suggested, Join(_, uuid) if !may_join(evidence, uuid));
+    if let Some(successor) = evidence.successor.filter(|_| is_astray) {
+        return Step::Wait(Obstacle::Successor(successor));
+    }
+    if let Some(objection) = evidence
+        .objection
+        .as_ref()
+        .filter(|_| is_damaged || could_found && own == 0)
+    {
+        return Step::Wait(Obstacle::Objection(objection.clone()));
+    }
+
+    let has_initial_data = standings[0].as_ref().is_some_and(|first| first.has_snapshot);
+    if could_found && !evidence.is_forced && !has_initial_data {
+        let has_set_aside =
+            |standing: &Option<Standing>| standing.as_ref().is_some_and(|peer| peer.has_set_aside);
+        let elsewhere = standings.iter().position(has_set_aside);
+        if let Some(step) = earlier_data(
+            evidence,
+            elsewhere.map(|ordinal| Obstacle::SetAside(Some(ordinal))),
+            &[],
+        ) {
+            return step;
+        }
+    }
+    match suggested {
+        Return => Step::Take(Origin::Own),
+        Found => Step::Take(Origin::Initial),
+        Join(leader, uuid) => Step::Take(Origin::Discovered { leader, uuid }),
+        Retire => Step::Retire,
+        Wait(OtherCluster(_)) if evidence.on_disk == OnDisk::Unused => Step::Discard,
+        Wait(obstacle) => Step::Wait(Obstacle::Discovery(obstacle)),
+        step => unreachable!("{step:?} is not carried out"),
     }
 }

@@ -30,7 +30,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Clone)]
 pub(crate) struct PeerPort {
     /// Why all other requests are refused.
-    why: Arc<Mutex<&'static str>>,
+    why: Arc<Mutex<String>>,
     introduction: Arc<Mutex<IntroduceResponse>>,
     /// The last member of a running cluster that has called.
     caller: watch::Sender<Option<Hello>>,
@@ -53,8 +53,8 @@ impl PeerPort {
     }
 
     /// Refuses other requests with this reason from now on.
-    pub(crate) fn explain(&self, why: &'static str) {
-        *self.why.lock().expect("no panic while held") = why;
+    pub(crate) fn explain(&self, why: &str) {
+        why.clone_into(&mut self.why.lock().expect("no panic while held"));
     }
 
     /// Waits until a member of a running cluster has called.
@@ -165,8 +165,8 @@ impl PeerPort {
         self.not_yet()
     }
 
-    fn why(&self) -> &'static str {
-        *self.why.lock().expect("no panic while held")
+    fn why(&self) -> String {
+        self.why.lock().expect("no panic while held").clone()
     }
 
     fn not_yet<T>(&self) -> Result<Response<T>, Status> {

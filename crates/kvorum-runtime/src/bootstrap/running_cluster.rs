@@ -13,7 +13,7 @@ use std::time::Duration;
 use kvorum_options::MemberOptions;
 
 use super::context::StartContext;
-use super::origin::{Caller, Calling};
+use super::evidence::{Caller, Calling};
 use crate::ending::StartError;
 
 /// How long to listen unless `listen_before_founding` says so.

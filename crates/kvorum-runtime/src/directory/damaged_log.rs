@@ -6,6 +6,7 @@ use std::path::Path;
 use kvorum_mvcc::{LsmStore, StateMachine, lsm};
 use kvorum_node::recovery::stored_base;
 use kvorum_node::shell::word;
+use kvorum_options::MemberOptions;
 use kvorum_raft::Configuration;
 use kvorum_wal::{Recovered, SalvageError, Wal, salvage};
 
@@ -27,6 +28,8 @@ impl Directory {
             opened => return opened.map_err(log_error),
         };
 
+        self.is_log_damaged = true;
+
         // The store replaces a part of the log for good, so it must be this cluster's.
         let machine = LsmStore::open(&self.store_dir(), store_options.clone())
             .map_err(|error| error.to_string())
@@ -34,10 +37,11 @@ impl Directory {
             .map_err(|why| {
                 self.unusable(format!(
                     "{damage}; a repair needs the store, which cannot be opened: {why}; restore a backup, or {}",
-                    replace_it(&self.identity.name)
+                    self.replacement
                 ))
             })?;
-        self.refuse_foreign_store(machine.cluster().uuid)?;
+        self.refuse_foreign_store(machine.cluster().uuid)
+            .inspect_err(|_| self.is_log_damaged = false)?;
         let stored = stored_base(&machine).map_err(StartError::other)?;
 
         let mark = self.identity.log_mark();
@@ -53,8 +57,13 @@ impl Directory {
             Ok(()) => {}
             Err(SalvageError::Needed(why)) => return Err(refusal(&format!("{damage}; {why}"))),
             Err(SalvageError::Log(error)) if error.is_damage() => return Err(refusal(&error)),
-            Err(SalvageError::Log(error)) => return Err(log_error(error)),
+            Err(SalvageError::Log(error)) => {
+                // The repair may succeed at the next start.
+                self.is_log_damaged = false;
+                return Err(log_error(error));
+            }
         }
+        self.is_log_damaged = false;
         tracing::warn!(
             index = stored.index,
             "dropped a damaged part of the log, whose entries are all in the store; check this member's disk ({damage})"
@@ -81,11 +90,22 @@ impl Directory {
         if members == [self.identity.member] {
             format!("do not delete anything; unless other members have the data, {restore}")
         } else {
-            format!(
-                "{}; if no other member has the data, {restore}",
-                replace_it(&self.identity.name)
-            )
+            format!("{}; if no other member has the data, {restore}", self.replacement)
         }
+    }
+}
+
+/// How the member `name` returns to its cluster without its log.
+pub(super) fn replacement(options: &MemberOptions, name: &str) -> String {
+    if options.formation.discover.is_some() {
+        "let this member wait: it sets its data aside and rejoins once the others have a quorum".to_owned()
+    } else if options.may_wait() && options.initial_cluster.len() > 1 {
+        format!(
+            "run `kvorum member replace {}`, after which this member sets its data aside and rejoins",
+            word(name)
+        )
+    } else {
+        replace_it(name)
     }
 }
 

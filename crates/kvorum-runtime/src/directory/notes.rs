@@ -23,6 +23,10 @@ pub(crate) const MET_OTHER: Note = Note(".met-another-cluster");
 pub(crate) const REPLACES: Note = Note(".replaces");
 /// Stands for the cluster and the location of a backup that has been begun.
 pub(crate) const BACKUP: Note = Note(".backup-begun");
+/// The incarnation that is known to be in use. It spares later starts from reading the log and the store twice.
+pub(crate) const USED: Note = Note(".used");
+/// When the member last gave up a damaged log by itself, in Unix seconds. It is about the disk, so it outlasts the data.
+pub(crate) const REJOINED: Note = Note(".rejoined-after-damage");
 /// Only version 0.3 writes this. Beside an identity that has not started, log and store are those of an earlier identity.
 const OBSOLETE: Note = Note(".obsolete");
 /// The member has [yielded](super::yielded) to another history.
@@ -118,7 +122,7 @@ impl Note {
 /// Removes the notes about earlier data, before the directory gets a new identity.
 pub(crate) fn clear(dir: &Path) -> io::Result<()> {
     [
-        REMOVED, REMOVED_ID, MET_OTHER, REPLACES, BACKUP, OBSOLETE, YIELDED,
+        REMOVED, REMOVED_ID, MET_OTHER, REPLACES, BACKUP, OBSOLETE, YIELDED, USED,
     ]
     .iter()
     .try_for_each(|note| note.remove(dir))

@@ -39,7 +39,10 @@ pub(crate) fn recover(
             let is_ahead_of_log = machine.applied().1 > recovered.last_index;
             let replica = assemble(node_options, wal, recovered, machine, installed, clock::now());
             let replica = replica.map_err(|error| match error {
-                RecoveryError::Start(why) if is_ahead_of_log => StartError::Other(format!("{why}; {advice}")),
+                RecoveryError::Start(why) if is_ahead_of_log => {
+                    directory.is_log_damaged = true;
+                    StartError::Other(format!("{why}; {advice}"))
+                }
                 error => StartError::other(error),
             })?;
             if let Some(record) = install {

@@ -79,15 +79,10 @@ impl Member {
     pub(crate) fn start(
         options: &MemberOptions,
         runtime: &tokio::runtime::Runtime,
-        directory: Directory,
+        mut recovered: Recovered,
         peers: PeerSetup,
         audit: &Audit,
     ) -> Result<Member, ServeError> {
-        if let Some(why) = yielded::objection(&directory.path, &directory.identity) {
-            let dir = directory.path;
-            return Err(StartError::Directory { dir, why }.into());
-        }
-        let mut recovered = Recovered::open(options, directory)?;
         let (wiring, watch_driver) = Wiring::new(options, &recovered, runtime.handle(), audit);
         let standby = standby::open(options, &wiring.handle)?;
         let node = &mut recovered.replica.node;
@@ -109,7 +104,7 @@ impl Member {
 }
 
 /// The replica as its files have it.
-struct Recovered {
+pub(crate) struct Recovered {
     directory: Directory,
     replica: Replica<LogDisk, LsmStore>,
     /// Why the store is damaged.
@@ -122,8 +117,28 @@ struct Recovered {
     piece_bytes: usize,
 }
 
+/// Why the files of a member give no replica.
+pub(crate) struct OpenFailure {
+    pub(crate) error: StartError,
+    /// Whether the cause is damage to the log that cannot be repaired.
+    pub(crate) is_log_damaged: bool,
+}
+
+impl From<StartError> for OpenFailure {
+    fn from(error: StartError) -> OpenFailure {
+        OpenFailure {
+            error,
+            is_log_damaged: false,
+        }
+    }
+}
+
 impl Recovered {
-    fn open(options: &MemberOptions, mut directory: Directory) -> Result<Recovered, ServeError> {
+    pub(crate) fn open(options: &MemberOptions, mut directory: Directory) -> Result<Recovered, OpenFailure> {
+        if let Some(why) = yielded::objection(&directory.path, &directory.identity) {
+            let dir = directory.path;
+            return Err(StartError::Directory { dir, why }.into());
+        }
         let store_options = lsm::Options {
             memtable_bytes: options.memtable_bytes as u64,
             stagger: Some(directory.identity.member),
@@ -148,7 +163,10 @@ impl Recovered {
             &store_options,
             machine_options.clone(),
         )
-        .map_err(|error| kubeadm::with_way_out(error, options))?;
+        .map_err(|error| OpenFailure {
+            error: kubeadm::with_way_out(error, options),
+            is_log_damaged: directory.is_log_damaged,
+        })?;
         // With etcd's flags, the list of members outranks --initial-advertise-peer-urls, which may be stale.
         let cluster = replica.apply.machine().cluster();
         if let Some(listed) = cluster

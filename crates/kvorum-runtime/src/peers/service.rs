@@ -339,7 +339,7 @@ impl Peer for PeerService {
         let from_member = self.is_member(hello.member);
         if !from_member && !self.open_join {
             return Err(Status::permission_denied(
-                "only members can forward join requests",
+                "members cannot join by themselves here, because this server was started without --open-join",
             ));
         }
         // A joining process cannot authenticate on the peer port, so it may add itself only while authentication is

@@ -439,6 +439,38 @@ fn size_from_level_6_outlasts_the_upgrade_and_changes_as_a_note() {
 }
 
 #[test]
+fn members_with_damaged_logs_rejoin_only_if_the_others_have_a_quorum() {
+    for seed in 0..kvorum_testkit::count_from("KVORUM_SIM_LIVES", 6) {
+        let mut life = Life::new(seed, None);
+        life.install();
+        assert!(life.settle(false) && life.resize(5) && life.settle(false));
+        let world = &mut life.world;
+        world.until(5 * SECOND, |_| false);
+
+        let count = 1 + seed % 3;
+        let first = world.random.below(5);
+        for at in first..first + count {
+            let pod = &mut world.pods[at as usize % 5];
+            pod.stop(world.now + world.random.below(5 * SECOND));
+            pod.damaged = pod.volume.as_ref().map(|volume| volume.incarnation);
+        }
+        let has_quorum = count < 3;
+        assert_eq!(
+            life.settle(false),
+            has_quorum,
+            "world {seed}: {}",
+            life.describe()
+        );
+        assert_eq!(
+            life.world.rejoined,
+            if has_quorum { count } else { 0 },
+            "world {seed}"
+        );
+        assert_eq!(life.world.failure, None, "world {seed}");
+    }
+}
+
+#[test]
 fn planted_bugs_are_found() {
     for (bug, finding) in [
         (Bug::PermissionStays, "two clusters"),

@@ -69,6 +69,8 @@ pub struct Running {
 pub struct Pod {
     pub volume: Option<Volume>,
     pub notes: Notes,
+    /// The incarnation whose log is damaged beyond repair.
+    pub damaged: Option<u128>,
     /// It has a founded-file.
     pub remembers: bool,
     pub settings: Option<Settings>,
@@ -99,6 +101,9 @@ impl Pod {
         });
         evidence.removed = self.notes.removed;
         evidence.met_other = self.notes.met_other;
+        evidence.is_damaged = evidence
+            .owner
+            .is_some_and(|owner| self.damaged == Some(owner.incarnation));
         evidence.remembers = self.remembers;
         evidence
     }
@@ -126,6 +131,11 @@ impl Pod {
     pub fn run(&mut self, name: &str, boot: u64, now: Micros) {
         let settings = self.settings.as_ref().unwrap();
         let volume = self.volume.as_mut().unwrap();
+        assert_ne!(
+            self.damaged,
+            Some(volume.incarnation),
+            "{name} runs with a damaged log"
+        );
         let mut replica = volume.open(name, boot, now);
         volume.install_record = None;
         replica.node.run_as_level(settings.level);

@@ -275,6 +275,7 @@ impl World {
             }
             if matches!(evidence.holding(), Holding::Obsolete(_))
                 && !self.removed.contains(&volume.incarnation)
+                && !evidence.is_damaged
             {
                 self.failure = Some(format!("{} retires because of a stale note", NAMES[at]));
             }

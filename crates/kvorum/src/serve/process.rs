@@ -1,7 +1,9 @@
-//! The process of a member: the limit of open files, huge pages, and requests to stop.
+//! The process of a member: the limit of open files, huge pages, restarts, and requests to stop.
 
 use std::future::Future;
 use std::io::Read;
+use std::os::unix::process::CommandExt;
+use std::process::Command;
 use std::time::Duration;
 
 use kvorum_cli::failure::{self, Failure};
@@ -36,6 +38,21 @@ pub fn refuse_huge_pages() {
     let _ = rustix::thread::disable_transparent_huge_pages(true);
 }
 
+/// Replaces this process by a new one with the same ID and arguments, so that no supervisor is needed. Returns only if that fails.
+pub fn start_anew() -> Failure {
+    // If an upgrade has replaced the binary, Linux still has the running one.
+    let binary = std::env::current_exe().ok().filter(|path| path.exists());
+    let mut command = Command::new(binary.unwrap_or_else(|| "/proc/self/exe".into()));
+    let mut arguments = std::env::args_os();
+    command.arg0(arguments.next().unwrap_or_default()).args(arguments);
+    output::finish();
+    let error = command.exec();
+    Failure::error(format!(
+        "cannot restart this member: {}; start it again",
+        failure::os(&error)
+    ))
+}
+
 /// A request to stop, from a signal or from the end of standard input.
 pub struct Stop(watch::Sender<bool>);
 
@@ -43,6 +60,11 @@ impl Stop {
     /// Creates the state without a request.
     pub fn new() -> Self {
         Stop(watch::Sender::new(false))
+    }
+
+    /// Whether a stop has been requested.
+    pub fn is_requested(&self) -> bool {
+        *self.0.borrow()
     }
 
     /// Returns a future that completes when a stop is requested.

@@ -50,16 +50,14 @@ async fn a_member_joins_and_comes_back_by_the_commands_that_refusals_name() {
         .collect();
     let joins = ["--join", "--initial-cluster", &members.join(",")];
 
-    let refused = new.refused(&joins).await;
-    refused.failed(1, &["announce it first"]);
-    let announced = run_advised(refused.error(), &endpoints).await;
+    let why = new.kept_waiting(&joins, &["announce it first"]).await;
+    let announced = run_advised(&why, &endpoints).await;
     start_advised(&mut new, &announced, &endpoints).await;
 
     new.kill().await;
     std::fs::remove_dir_all(&new.data_dir).unwrap();
-    let refused = new.refused(&joins).await;
-    refused.failed(1, &["member replace n4"]);
-    let announced = run_advised(refused.error(), &endpoints).await;
+    let why = new.kept_waiting(&joins, &["member replace n4"]).await;
+    let announced = run_advised(&why, &endpoints).await;
     start_advised(&mut new, &announced, &endpoints).await;
 }
 

@@ -193,6 +193,28 @@ impl Member {
         .await
     }
 
+    /// Waits until it logs that it waits, for a reason that contains all `parts`. Returns the reason.
+    pub async fn waits_with(&self, parts: &[&str]) -> String {
+        let what = format!("{} waits with {parts:?}", self.name);
+        eventually(&what, PATIENCE, async || {
+            let log = std::fs::read_to_string(&self.log).unwrap();
+            let why = log.rsplit_once(" waiting: ")?.1.lines().next()?;
+            parts
+                .iter()
+                .all(|part| why.contains(part))
+                .then(|| why.to_owned())
+        })
+        .await
+    }
+
+    /// Starts it where it must wait, and kills it once it has said why. See [`Member::waits_with`].
+    pub async fn kept_waiting(&mut self, more: &[&str], parts: &[&str]) -> String {
+        self.start_as(self.command(more));
+        let why = self.waits_with(parts).await;
+        self.kill().await;
+        why
+    }
+
     /// All records with this prefix as this member has them, without asking the others.
     pub async fn local_records(&self, prefix: &str) -> Vec<KeyValue> {
         let mut export = self.client().export(prefix_range(prefix.as_bytes()), 0, true);

@@ -53,8 +53,9 @@ async fn a_rotten_log_record_stops_the_member_and_is_not_cut() {
     fs::write(&path, &bytes).unwrap();
     let before = content(&log);
 
-    let refused = cluster.members[0].refused(&[]).await;
-    refused.failed(1, &["corrupt", "restore a backup"]);
+    cluster.members[0]
+        .kept_waiting(&[], &["corrupt", "restore a backup"])
+        .await;
     for (path, bytes) in before {
         let name = path.file_name().unwrap().to_owned();
         if name == "lock" {

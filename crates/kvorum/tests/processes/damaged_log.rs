@@ -23,7 +23,7 @@ async fn killed_cluster() -> Cluster {
 }
 
 /// Damages the log entry that contains `value`.
-fn rot(member: &Member, value: &str) {
+pub fn rot(member: &Member, value: &str) {
     for entry in fs::read_dir(member.data_dir.join("log")).unwrap() {
         let file = File::options()
             .read(true)
@@ -81,9 +81,10 @@ async fn the_store_is_restored_alone_if_a_needed_entry_is_damaged() {
     let dir = member.data_dir.display().to_string();
     rot(member, "value-number-3");
 
-    let refused = member.refused(&[]).await;
-    refused.failed(1, &["corrupt", "up to revision 3", "--store-only"]);
-    assert!(!refused.stderr.contains("replace"), "{refused:?}");
+    let why = member
+        .kept_waiting(&[], &["corrupt", "up to revision 3", "--store-only"])
+        .await;
+    assert!(!why.contains("replace"), "{why}");
 
     fs::rename(&dir, &old).unwrap();
     let restore = ["restore", &old, "--name", "n1", "--data-dir", &dir];

@@ -215,9 +215,8 @@ async fn a_newcomer_joins_after_the_advised_command_and_after_one_with_a_typo() 
         list.push_str(&format!(",{name}={}", member.peer));
         let join = ["--join", "--initial-cluster", &list];
         let advised = if is_advised {
-            let refused = member.refused(&join).await;
-            refused.failed(1, &["no member named node2"]);
-            let command = refused.error().split('`').nth(1).unwrap().to_owned();
+            let why = member.kept_waiting(&join, &["no member named node2"]).await;
+            let command = why.split('`').nth(1).unwrap().to_owned();
             command.strip_prefix("kvorum ").unwrap().to_owned()
         } else {
             format!("member add {name} --peer 127.0.0.1:{}", free_port())

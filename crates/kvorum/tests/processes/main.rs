@@ -78,3 +78,4 @@ mod unknown;
 mod upgrade;
 mod users;
 mod users_clients;
+mod waiting;

@@ -1,4 +1,4 @@
-//! A member that lost its directory: refused as who it was, welcome as its own successor.
+//! A member that lost its directory: kept waiting as who it was, welcome as its own successor.
 
 use kvorum_client::proto::v1::Suffrage;
 
@@ -25,15 +25,14 @@ async fn a_member_that_lost_its_directory_is_replaced() {
     let member = &cluster.members[lost];
     std::fs::remove_dir_all(&member.data_dir).unwrap();
     let old_id = member_id(&cluster, lost).await;
-    let refused = member.refused(&[]).await;
     let name = member.name.clone();
-    refused.failed(1, &["lost its data", "member replace", &name]);
+    cluster.members[lost].start();
+    cluster.members[lost]
+        .waits_with(&["lost its data", "member replace", &name])
+        .await;
 
-    // Nothing is left of the attempt that would have to be cleared away.
     let endpoints = cluster.endpoints(leader).join(",");
     run(&["member", "replace", &name, "--endpoints", &endpoints]).await;
-    let command = cluster.members[lost].command(&["--join"]);
-    cluster.members[lost].start_as(command);
     let status = eventually("the successor votes", PATIENCE, async || {
         cluster.members[lost].is_running();
         let status = cluster.members[lost].status().await?;
@@ -66,7 +65,6 @@ async fn a_member_that_lost_its_directory_is_replaced() {
         .unwrap();
     assert_eq!(&found.value[..], b"replacement");
 
-    // A restart needs no --join.
     cluster.members[other].start();
     cluster.members[other].wait_for_status().await;
     cluster.members[lost].kill().await;

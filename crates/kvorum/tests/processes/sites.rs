@@ -174,8 +174,9 @@ async fn planned_switch_keeps_revisions_leases_and_watches_and_goes_back() {
     away[2].kill().await;
     std::fs::remove_dir_all(&away[2].data_dir).unwrap();
     away[2].settings.retain(|setting| setting != NO_WAIT);
-    let refused = away[2].refused(&["--listen-before-founding=30s"]).await;
-    refused.failed(1, &["kvorum member replace b3"]);
+    away[2]
+        .kept_waiting(&["--listen-before-founding=30s"], &["kvorum member replace b3"])
+        .await;
     home.check_agreement().await;
 }
 

@@ -47,16 +47,6 @@ async fn a_directory_of_another_cluster_ends_its_member_and_no_other() {
     assert_eq!(&seen.value[..], b"the second");
 }
 
-/// Of two founders neither has a majority without the other. Once, such a member waited for ever.
-#[tokio::test]
-async fn a_new_member_that_was_started_as_a_founder_is_told_to_join() {
-    let cluster = Cluster::start(1, &[]).await;
-    let newcomer = Member::new("n2", cluster.dir.path(), &[]);
-    let founders = format!("n1={},n2={}", cluster.members[0].peer, newcomer.peer);
-    let ran = newcomer.refused(&["--initial-cluster", &founders]).await;
-    ran.failed(1, &["another cluster", "start it with --join"]);
-}
-
 /// Once, any answer with the right code ended a member, and kept a founder from beginning: a web server that forbids
 /// everything was enough.
 #[tokio::test]

@@ -5,24 +5,22 @@
 use kvorum_node::NodeStatus;
 use kvorum_node::discovery::{self, Holding, Obstacle, Standing, Wanted};
 use kvorum_options::formation::Roster;
-use tonic::Status;
 
 use super::survey::Survey;
-use super::volume::Volume;
+use crate::bootstrap::waiting::volume::Volume;
 use crate::directory::aside;
 
-const RESTORE: &str = "bootstrap a new cluster with a new cluster-token and new data directories, from a backup or the directory with \
-                       the newest data (initial-snapshot); keep the old directories until the new cluster has the data";
+const RESTORE: &str = "run `kvorum recover` on a member's machine, which restores the newest data of the members and the backup";
 const SET_ASIDE: &str =
     "stop this member, and move the files of its data directory into a subdirectory set-aside-NAME";
 
-pub(super) fn advice(
+pub(in crate::bootstrap) fn advice(
     obstacle: &Obstacle,
-    roster: &Roster,
     answers: &[Option<Standing>],
     survey: &Survey<'_>,
     volume: &Volume<'_>,
 ) -> String {
+    let roster = survey.roster;
     let name = |ordinal: &usize| roster.members[*ordinal].name.as_str();
     let names = |ordinals: &[usize]| ordinals.iter().map(name).collect::<Vec<_>>().join(", ");
     let answer = |ordinal: usize| answers[ordinal].clone().unwrap_or_default();
@@ -100,6 +98,7 @@ pub(super) fn advice(
             let (own, other) = (answer(roster.own), answer(*ordinal));
             let setting = match () {
                 () if own.token != other.token => "cluster-token",
+                () if other.wanted.is_empty() => "list in discover",
                 () if own.wanted.len() != other.wanted.len() => "cluster-size",
                 () => "list in discover",
             };
@@ -109,7 +108,7 @@ pub(super) fn advice(
             )
         }
         Obstacle::ObsoleteData(ordinal) => format!(
-            "{} was removed from a cluster that does not answer; start that cluster; {}; if the cluster is lost, {RESTORE}",
+            "{} was removed from a cluster that does not answer, or has a damaged log; start that cluster; {}; if the cluster is lost, {RESTORE}",
             name(ordinal),
             candidates(roster, answers)
         ),
@@ -118,7 +117,7 @@ pub(super) fn advice(
             candidates(roster, answers)
         ),
         Obstacle::AllLost => format!(
-            "a cluster existed, but no member has its data{}; mount the data directories again, or give all members a new \
+            "a cluster existed, but no member has its data{}; mount the data directories again, run `kvorum recover`, or give all members a new \
              cluster-token, and `kvorum cluster found` bootstraps a cluster {}",
             aside::list(volume.dir())
                 .iter()
@@ -137,10 +136,6 @@ pub(super) fn advice(
         ),
         other => format!("{other:?}"),
     }
-}
-
-pub(super) fn not_admitted(leader: &str, status: &Status) -> String {
-    format!("{leader} does not admit this member yet: {}", status.message())
 }
 
 /// Why a started member does not serve clients yet.

@@ -5,13 +5,12 @@ use std::time::Duration;
 use kvorum_mvcc::TermMark;
 use kvorum_node::discovery::Standing;
 use kvorum_node::history::History;
-use kvorum_options::InitialMember;
 use kvorum_options::formation::Roster;
-use kvorum_proto::current::SurveyResponse;
+use kvorum_proto::current::{SurveyRequest, SurveyResponse};
 use kvorum_proto::kvorum::v1::history_witness::Mark;
 use kvorum_proto::kvorum::v1::peer_discovery_client::PeerDiscoveryClient;
 use kvorum_proto::kvorum::v1::peer_history_client::PeerHistoryClient;
-use kvorum_proto::kvorum::v1::{self as wire, AdmitRequest, SurveyRequest};
+use kvorum_proto::kvorum::v1::{self as wire, AdmitRequest};
 use kvorum_raft::{Configuration, LogId};
 use tokio::task::JoinSet;
 use tonic::{Request, Response, Status};
@@ -24,8 +23,8 @@ use crate::peers::discovery::message::{decode, number};
 /// How long to wait for the answer of one member.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(super) struct Survey<'a> {
-    roster: &'a Roster,
+pub(crate) struct Survey<'a> {
+    pub(crate) roster: &'a Roster,
     token: String,
     calls: Calls,
     /// For each ordinal that is asked: why it did not answer last time.
@@ -33,7 +32,7 @@ pub(super) struct Survey<'a> {
 }
 
 impl Survey<'_> {
-    pub(super) fn new<'a>(token: &str, roster: &'a Roster, calls: Calls) -> Survey<'a> {
+    pub(crate) fn new<'a>(token: &str, roster: &'a Roster, calls: Calls) -> Survey<'a> {
         // Name servers remember that a name does not exist, so asking for unwanted ones would delay growth.
         let asked = match roster.is_listed {
             true => roster.members.len(),
@@ -48,16 +47,13 @@ impl Survey<'_> {
     }
 
     /// Asks all others at once. The result has the standings by ordinal, with `own` in its place.
-    pub(super) async fn ask(&mut self, member_id: u64, own: Standing) -> Vec<Option<Standing>> {
+    pub(crate) async fn ask(&mut self, request: SurveyRequest, own: Standing) -> Vec<Option<Standing>> {
         self.include(own.wanted.len());
         let mut questions = JoinSet::new();
         for ordinal in (0..self.failures.len()).filter(|ordinal| *ordinal != self.roster.own) {
             let (calls, peer) = (self.calls.clone(), self.roster.members[ordinal].clone());
             questions.spawn(async move {
-                let answer = match tokio::time::timeout(ANSWER_TIMEOUT, ask(&calls, &peer, member_id)).await {
-                    Ok(answer) => answer.map_err(explained),
-                    Err(_) => Err(timed_out(&peer.address.to_string(), "timed out")),
-                };
+                let answer = ask(&calls, &peer.name, &peer.address.to_string(), request).await;
                 (ordinal, answer)
             });
         }
@@ -81,13 +77,13 @@ impl Survey<'_> {
         self.failures.resize(asked, String::new());
     }
 
-    pub(super) fn failure(&self, ordinal: usize) -> &str {
+    pub(crate) fn failure(&self, ordinal: usize) -> &str {
         &self.failures[ordinal]
     }
 
     /// The terms and marks that the leader has applied; none if it does not tell. The question has an empty history, which differs from
     /// no other.
-    pub(super) async fn history(&self, leader: usize, uuid: u128) -> History {
+    pub(crate) async fn history(&self, leader: usize, uuid: u128) -> History {
         let mut configuration = Vec::new();
         Configuration::default().encode(&mut configuration);
         let question = wire::HistoryWitness {
@@ -119,7 +115,7 @@ impl Survey<'_> {
     }
 
     /// Asks the leader to admit this member with a new data directory. Returns the identity for that directory.
-    pub(super) async fn admission(
+    pub(crate) async fn admission(
         &self,
         leader: usize,
         uuid: u128,
@@ -161,18 +157,28 @@ async fn within<T>(timeout: Duration, call: impl Future<Output = Result<T, Statu
     )
 }
 
-async fn ask(calls: &Calls, peer: &InitialMember, member_id: u64) -> Result<Standing, Status> {
-    let channel = calls.channel(&peer.address.to_string()).await?;
-    let request = Request::new(SurveyRequest { member_id });
-    let response: Response<SurveyResponse> =
-        unary(channel, "/kvorum.v1.PeerDiscovery/Survey", request).await?;
+/// Asks the member `name` for its standing.
+pub(crate) async fn ask(
+    calls: &Calls,
+    name: &str,
+    address: &str,
+    request: SurveyRequest,
+) -> Result<Standing, Status> {
+    let question = async {
+        let channel = calls.channel(address).await?;
+        unary(channel, "/kvorum.v1.PeerDiscovery/Survey", Request::new(request)).await
+    };
+    let response = tokio::time::timeout(ANSWER_TIMEOUT, question).await;
+    let response: Response<SurveyResponse> = response
+        .map_err(|_| timed_out(address, "timed out"))?
+        .map_err(explained)?;
     let (metadata, answer, _) = response.into_parts();
     // A stale name may lead to another member, whose answer must not count twice.
-    match answer.name == peer.name {
+    match answer.name == name {
         true => Ok(decode(answer, &metadata)),
         false => Err(Status::unavailable(format!(
-            "{} answers at {}",
-            answer.name, peer.address
+            "{} answers at {address}",
+            answer.name
         ))),
     }
 }

@@ -35,6 +35,7 @@ pub(crate) fn encode(name: String, standing: Standing) -> Response<SurveyRespons
         is_permitted: standing.is_permitted,
         has_removed_caller: standing.has_removed_caller,
         has_snapshot: standing.has_snapshot,
+        has_set_aside: standing.has_set_aside,
         content: standing.content.map(|content| wire::DataExtent {
             has_state: content.has_state,
             revision: content.revision,
@@ -73,6 +74,7 @@ pub(crate) fn decode(mut answer: SurveyResponse, metadata: &MetadataMap) -> Stan
             index: data.last_index,
         };
     }
+    standing.has_set_aside = answer.has_set_aside;
     standing.replaces = number(&answer.replaces);
     standing.voters = answer
         .voters

@@ -219,9 +219,11 @@ async fn first_member_without_its_disk_founds_no_second_standby() {
         .settings
         .retain(|flag| !flag.starts_with("--listen-before-founding"));
     first
-        .refused(&["--listen-before-founding=30s"])
-        .await
-        .failed(1, &["kvorum member replace first"]);
+        .kept_waiting(
+            &["--listen-before-founding=30s"],
+            &["kvorum member replace first"],
+        )
+        .await;
 }
 
 #[tokio::test]

@@ -1,28 +1,26 @@
-//! The data directory and the founded-file of a member in the lobby.
+//! The data directory and the founded-file of a starting member.
 
 use std::cell::OnceCell;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use kvorum_mvcc::TermMark;
 use kvorum_node::discovery::{Content, Evidence, Holding, Owner};
 use kvorum_node::history::History;
 use kvorum_options::MemberOptions;
 use kvorum_wal::disk::{RealDisk, read_file, replace_file_durably};
 
+use crate::bootstrap::evidence::{OnDisk, Wish};
 use crate::bootstrap::initial;
 use crate::bootstrap::restore::{
     self, Backup, RestoreOptions, RestoreReport, Source, discard_partial, open_backup, restore_from,
 };
 use crate::directory::claim::Claim;
 use crate::directory::identity::Identity;
-use crate::directory::notes::{MET_OTHER, MetOther, Notes, REMOVED, REMOVED_ID, REPLACES};
+use crate::directory::notes::{MET_OTHER, MetOther, Notes, REMOVED, REMOVED_ID, REPLACES, USED};
 use crate::directory::placement::{self, refuse_nested_cluster, refuse_unfinished_restore};
-use crate::directory::recovery::apply_log;
-use crate::directory::recovery::recover;
-use crate::directory::{self, Directory, aside, identity_error};
+use crate::directory::{self, aside, identity_error};
 use crate::ending::StartError;
-use crate::member::node_options::node_options;
+use crate::member::stored::{self, StoredReplica};
 
 /// Deep enough for the tables of a store.
 const DEPTH_MAX: usize = 5;
@@ -30,19 +28,14 @@ const DEPTH_MAX: usize = 5;
 const FOUNDED: &str =
     "This member has been in a kvorum cluster, so it founds no other one by itself. The cluster-token was:\n";
 
-/// What the log and the store of a waiting member say.
-pub(super) struct StoredReplica {
-    content: Content,
-    marks: Vec<TermMark>,
-    is_in_configuration: bool,
-}
-
-pub(super) struct Volume<'a> {
-    options: &'a MemberOptions,
-    identity: Option<Identity>,
+pub(in crate::bootstrap) struct Volume<'a> {
+    pub(super) options: &'a MemberOptions,
+    pub(super) identity: Option<Identity>,
     /// The content of the founded-file.
     memory: Option<Vec<u8>>,
-    claim: Claim,
+    pub(super) claim: Claim,
+    /// Whether the start has found the log damaged beyond repair.
+    pub(super) is_damaged: bool,
     /// The replica in the files, once they have been read; `None` inside if that failed.
     stored: OnceCell<Option<StoredReplica>>,
 }
@@ -63,10 +56,13 @@ impl<'a> Volume<'a> {
             identity,
             memory,
             claim,
+            is_damaged: false,
             stored: OnceCell::new(),
         };
         volume.refuse_strange_content()?;
-        volume.convert_old_notes()?;
+        if options.formation.discover.is_some() {
+            volume.convert_old_notes()?;
+        }
         Ok(volume)
     }
 
@@ -93,7 +89,7 @@ impl<'a> Volume<'a> {
         }
 
         // If its own log does not confirm a true note, a peer tells the member again.
-        let is_removed = |stored: &StoredReplica| !stored.is_in_configuration;
+        let is_removed = |stored: &StoredReplica| !stored.status.configuration.contains(stored.status.id);
         let is_noted = self.readable(notes.removed)?.is_none()
             && self.readable(notes.removed_id)? == Some(identity.member.into());
         if is_noted && self.read().is_some_and(is_removed) {
@@ -118,6 +114,85 @@ impl<'a> Volume<'a> {
             || self.refuse_strange_content().is_err()
     }
 
+    /// What the directory is worth to a member with this `wish`.
+    pub(super) fn on_disk(&self, wish: Wish) -> Result<OnDisk, StartError> {
+        let Some(identity) = &self.identity else {
+            return Ok(OnDisk::Nothing);
+        };
+        let member = OnDisk::Member(identity.cluster_uuid);
+        if self.is_damaged {
+            return Ok(OnDisk::Damaged(identity.cluster_uuid));
+        }
+        if !self.options.may_wait() {
+            return Ok(if identity.started {
+                member
+            } else {
+                OnDisk::Identity
+            });
+        }
+
+        let planned = initial::identity(self.options)?;
+        let is_as_planned = identity.member == planned.member && identity.token_hash == planned.token_hash;
+        let fits = match wish {
+            Wish::Join | Wish::JoinThrough => false,
+            Wish::Discover(own) => {
+                let is_alone = matches!(self.options.roster(), Ok(Some(roster)) if roster.size == 1);
+                is_as_planned
+                    && own == 0
+                    && (is_alone || self.memory.is_some())
+                    && !self.options.formation.has_initial_data()
+            }
+            Wish::None | Wish::Standby | Wish::Found => is_as_planned,
+        };
+        // A cluster of one keeps even an empty store for as long as it is meant to be alone.
+        let stays_alone =
+            matches!(wish, Wish::None | Wish::Standby | Wish::Found) && planned.initial_members.len() == 1;
+        let may_be_unused = match identity.initial_members.len() {
+            0 => false,
+            1 => !identity.started || !stays_alone,
+            _ => identity.cluster_uuid == 0,
+        };
+        Ok(
+            match may_be_unused && !identity.is_restored() && self.is_unused(identity) {
+                true if fits => OnDisk::Unused,
+                true => OnDisk::Outdated,
+                false => member,
+            },
+        )
+    }
+
+    /// Files that cannot be read count as used. The start reports what is wrong with them.
+    fn is_unused(&self, identity: &Identity) -> bool {
+        if USED.read(self.dir()) == Some(identity.incarnation) {
+            return false;
+        }
+        if !identity.started {
+            return true;
+        }
+        let stored = self
+            .stored
+            .get_or_init(|| stored::read(self.options, identity, &self.claim).ok());
+        if stored.as_ref().is_some_and(|stored| !stored.is_unused) {
+            // The note only saves time, and a full disk must not prevent the start.
+            let _ = self.write(|dir| USED.write(dir, identity.incarnation));
+        }
+        stored.as_ref().is_some_and(|stored| stored.is_unused)
+    }
+
+    /// Removes the files of a directory that is [unused](OnDisk::Unused). They move first, so a crash leaves no part of a member.
+    pub(super) fn discard(&mut self) -> Result<(), StartError> {
+        tracing::info!("the data directory has no data from its earlier start, and counts as empty");
+        self.write(|_| aside::delete(&aside::set_aside(self.options)?))?;
+        self.identity = None;
+        self.stored.take();
+        Ok(())
+    }
+
+    /// Removes the lock file of a directory without data, because a restore needs an empty directory.
+    pub(super) fn vacate(&self) -> Result<(), StartError> {
+        self.write(|dir| std::fs::remove_file(dir.join("lock")))
+    }
+
     pub(super) fn evidence(&self) -> Result<Evidence, StartError> {
         let mut evidence = Evidence::default();
         evidence.remembers = self.memory.is_some() || !aside::list(self.dir()).is_empty();
@@ -131,6 +206,7 @@ impl<'a> Volume<'a> {
         owner.uuid = identity.cluster_uuid;
         owner.incarnation = identity.incarnation;
         evidence.owner = Some(owner);
+        evidence.is_damaged = self.is_damaged;
 
         let notes = Notes::read(self.dir());
         evidence.removed = self.readable(notes.removed)?;
@@ -156,7 +232,10 @@ impl<'a> Volume<'a> {
 
     /// What [`Volume::read`] has found.
     pub(super) fn content(&self) -> Option<Content> {
-        self.stored.get()?.as_ref().map(|stored| stored.content)
+        self.stored
+            .get()?
+            .as_ref()
+            .map(|stored| Content::of(&stored.status))
     }
 
     /// Recovers the member's log and store as a start does, once. The files of another installation are left alone.
@@ -164,49 +243,23 @@ impl<'a> Volume<'a> {
         let identity = self
             .identity
             .as_ref()
-            .filter(|identity| identity.started && self.has_token(identity))?;
+            .filter(|identity| identity.started && self.has_token(identity) && !self.is_damaged)?;
         let warn =
             |error: &StartError| tracing::warn!("cannot tell which revision the data directory has: {error}");
         self.stored
-            .get_or_init(|| self.recover(identity).inspect_err(warn).ok())
+            .get_or_init(|| {
+                stored::read(self.options, identity, &self.claim)
+                    .inspect_err(warn)
+                    .ok()
+            })
             .as_ref()
-    }
-
-    fn recover(&self, identity: &Identity) -> Result<StoredReplica, StartError> {
-        let mut directory = Directory::of(self.options, identity.clone(), self.claim.clone());
-        let store_options = kvorum_mvcc::lsm::Options {
-            memtable_bytes: self.options.memtable_bytes as u64,
-            cache_bytes: self.options.cache_bytes as u64,
-            ..kvorum_mvcc::lsm::Options::default()
-        };
-        let memory = self.options.memory_parts();
-        let machine_options = kvorum_mvcc::Options {
-            cache_bytes: memory.records,
-            hint_bytes: memory.places,
-            key_index_bytes: memory.key_index,
-            skip: self.options.skip_entries.iter().copied().collect(),
-            ..kvorum_mvcc::Options::default()
-        };
-        let node_options = node_options(self.options, identity, 0)?;
-        let (mut replica, damage) = recover(&mut directory, node_options, &store_options, machine_options)?;
-        if let Some(why) = damage {
-            return Err(self.unusable(why));
-        }
-        let mut status = replica.node.status();
-        apply_log(&mut replica, status.commit).map_err(StartError::Other)?;
-        status.revision = replica.apply.machine().revision();
-        Ok(StoredReplica {
-            content: Content::of(&status),
-            marks: replica.apply.machine().reader().view().term_marks().to_vec(),
-            is_in_configuration: status.configuration.contains(status.id),
-        })
     }
 
     pub(super) fn replaces(&self) -> Result<u128, StartError> {
         Ok(self.readable(Notes::read(self.dir()).replaces)?.unwrap_or(0))
     }
 
-    pub(super) fn dir(&self) -> &Path {
+    pub(in crate::bootstrap) fn dir(&self) -> &Path {
         &self.options.data_dir
     }
 
@@ -215,12 +268,12 @@ impl<'a> Volume<'a> {
     }
 
     /// The cluster token of the data.
-    pub(super) fn token(&self) -> &str {
+    pub(in crate::bootstrap) fn token(&self) -> &str {
         self.identity.as_ref().map_or("", |identity| &identity.token)
     }
 
     /// The file that says that the member has met another cluster.
-    pub(super) fn met_other(&self) -> PathBuf {
+    pub(in crate::bootstrap) fn met_other(&self) -> PathBuf {
         self.options.data_dir.join(MET_OTHER.0)
     }
 
@@ -236,7 +289,7 @@ impl<'a> Volume<'a> {
     }
 
     /// Changes the data directory, if it is still the one that was opened.
-    fn write<T>(&self, change: impl FnOnce(&Path) -> io::Result<T>) -> Result<T, StartError> {
+    pub(super) fn write<T>(&self, change: impl FnOnce(&Path) -> io::Result<T>) -> Result<T, StartError> {
         let checked = self.claim.anchors.check().map_err(io::Error::from);
         checked
             .and_then(|()| change(self.dir()))
@@ -263,7 +316,7 @@ impl<'a> Volume<'a> {
             self.memory == Some(self.text_of_memory()) || source.is_some_and(|source| source.token == *token);
         is_used.then(|| {
             format!(
-                "a cluster with the cluster-token `{token}` existed; mount its data again, or restart all members with a new token \
+                "a cluster with the cluster-token `{token}` existed; mount its data again, run `kvorum recover`, or restart all members with a new token \
                  and run `kvorum cluster found`; with the old token, old disks could run a second cluster"
             )
         })
@@ -273,17 +326,25 @@ impl<'a> Volume<'a> {
         format!("{FOUNDED}{}\n", self.options.cluster_token).into()
     }
 
-    /// Makes the directory that of a new cluster of one.
-    pub(super) fn found(&mut self) -> Result<(), StartError> {
+    /// Makes the directory that of an initial member of a new cluster.
+    pub(super) fn found(&mut self, incarnation: u128) -> Result<(), StartError> {
         let dir = &self.options.data_dir;
         refuse_nested_cluster(dir).map_err(|why| self.unusable(why))?;
         if !self.options.formation.has_initial_data() {
             refuse_unfinished_restore(dir).map_err(|why| self.unusable(why))?;
-            tracing::info!("bootstrapping a new, empty cluster");
-            return self.store(initial::identity(self.options)?);
+            let identity = Identity {
+                incarnation,
+                ..initial::identity(self.options)?
+            };
+            self.store(identity)?;
+            if self.options.formation.discover.is_some() {
+                tracing::info!("bootstrapping a new, empty cluster");
+                // This cluster was asked for, so it is no leftover of other options.
+                self.write(|dir| USED.write(dir, incarnation))?;
+            }
+            return Ok(());
         }
-        // A restore needs an empty directory.
-        self.write(|dir| std::fs::remove_file(dir.join("lock")))?;
+        self.vacate()?;
         discard_partial(dir);
         let (source, restored) = match &self.options.formation.initial_snapshot {
             Some(snapshot) => (
@@ -344,8 +405,15 @@ impl<'a> Volume<'a> {
         replaces: u128,
     ) -> Result<(), StartError> {
         tracing::info!(member = %format_args!("{:016x}", identity.member), "joining the cluster");
-        if self.identity.is_some() {
-            self.set_aside(cluster)?;
+        let is_unused = self
+            .stored
+            .get()
+            .and_then(Option::as_ref)
+            .is_some_and(|stored| stored.is_unused);
+        match &self.identity {
+            Some(former) if !former.started || is_unused => self.discard()?,
+            Some(_) => self.set_aside(cluster)?,
+            None => {}
         }
         self.store(identity)?;
         if replaces != 0 {
@@ -359,7 +427,7 @@ impl<'a> Volume<'a> {
         // A member that has yielded may have writes of another history, so an unreadable note keeps the data too.
         let is_spare = self
             .read()
-            .is_some_and(|stored| !stored.content.may_be_only_copy(&stored.marks, cluster))
+            .is_some_and(|stored| !Content::of(&stored.status).may_be_only_copy(&stored.marks, cluster))
             && matches!(Notes::read(self.dir()).yielded, Ok(None));
 
         let content = self.content();
@@ -368,6 +436,7 @@ impl<'a> Volume<'a> {
                 .map_err(|error| io::Error::other(format!("cannot set its data aside: {error}")))
         })?;
         self.identity = None;
+        self.is_damaged = false;
         self.stored.take();
 
         if is_spare {
@@ -415,7 +484,7 @@ impl<'a> Volume<'a> {
 }
 
 /// Keeps a removed member from running again, also while no peer tells it.
-pub(super) fn note_removal(dir: &Path, member: u64) -> io::Result<()> {
+pub(in crate::bootstrap) fn note_removal(dir: &Path, member: u64) -> io::Result<()> {
     let identity = Identity::load(&RealDisk, dir).map_err(io::Error::other)?;
     let identity = identity.filter(|identity| identity.member == member);
     let identity = identity.ok_or_else(|| io::Error::other("it no longer has this member's identity"))?;
@@ -477,7 +546,7 @@ mod tests {
         let mut volume = Volume::open(&options).unwrap();
         std::fs::create_dir(placement::restoring_inside(&options.data_dir)).unwrap();
 
-        let error = volume.found().unwrap_err().to_string();
+        let error = volume.found(7).unwrap_err().to_string();
         assert!(error.contains("restore again"), "{error}");
     }
 
@@ -487,7 +556,7 @@ mod tests {
         let mut options = MemberOptions::default();
         options.data_dir = temporary.path().join("member");
         let mut volume = Volume::open(&options).unwrap();
-        volume.found().unwrap();
+        volume.found(7).unwrap();
 
         let note = options.data_dir.join(REMOVED.0);
         std::fs::create_dir(&note).unwrap();

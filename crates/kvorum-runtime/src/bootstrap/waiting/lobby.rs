@@ -8,17 +8,19 @@ use kvorum_api::grpc::service::Service;
 use kvorum_node::discovery::{Content, Holding, Standing};
 use kvorum_options::MemberOptions;
 use kvorum_options::etcd::Serves;
+use kvorum_options::formation::Roster;
 use kvorum_port::http::{HttpLimits, HttpServer, Phase};
 use kvorum_port::plain;
 use kvorum_port::sockets::Socket;
 use kvorum_proto::Outcome;
-use kvorum_proto::kvorum::v1::{
+use kvorum_proto::current::{
     AdmitRequest, AdmitResponse, FoundRequest, FoundResponse, ResizeRequest, ResizeResponse, SurveyRequest,
 };
 use tokio::sync::watch;
 use tonic::{Request, Response, Status};
 
-use super::{Discovery, Report};
+use super::Report;
+use crate::bootstrap::peer_port::PeerPort;
 use crate::ending::StartError;
 use crate::listeners::Listeners;
 use crate::member::availability::Availability;
@@ -31,12 +33,13 @@ const LASTING: Duration = Duration::from_secs(1);
 /// The present reason is logged at least at this interval.
 const REMINDER: Duration = Duration::from_secs(60);
 
-/// Serves the client ports until it is dropped. The drop blocks.
+/// Serves the client ports from [`Lobby::open`] until it is dropped. The drop blocks.
 pub(crate) struct Lobby {
     desk: Desk,
     /// [`LASTING`] at this member's pace.
     lasting: Duration,
-    _client_ports: HttpServer,
+    peer_port: PeerPort,
+    client_ports: Option<HttpServer>,
 }
 
 #[derive(Clone)]
@@ -46,6 +49,10 @@ struct State {
     name: String,
     standing: Standing,
     permitted_until: Instant,
+    /// Until when an operator's `--force` at this member counts.
+    forced_here_until: Instant,
+    /// The same for `--force` at any member. A member passes on only its own, or two would keep each other's alive.
+    forced_until: Instant,
     waits_for: String,
     /// Since when `waits_for` stands without having been logged.
     unlogged_since: Option<Instant>,
@@ -53,62 +60,93 @@ struct State {
 }
 
 impl Lobby {
-    pub(super) fn open(
-        options: &MemberOptions,
-        discovery: &Discovery,
-        holding: Holding,
-        listeners: &Listeners,
-    ) -> Result<Lobby, StartError> {
+    pub(super) fn new(options: &MemberOptions, roster: Option<&Roster>, peer_port: PeerPort) -> Lobby {
         let mut standing = Standing::default();
         standing.token.clone_from(&options.cluster_token);
-        standing.wanted = discovery.wanted().names()[..discovery.roster.size].to_vec();
-        standing.holding = holding;
+        let wanted = roster
+            .into_iter()
+            .flat_map(|roster| &roster.members[..roster.size]);
+        standing.wanted = wanted.map(|member| member.name.clone()).collect();
         standing.can_remember = options.formation.founded_file.is_some();
         standing.has_snapshot = options.formation.has_initial_data();
         let desk = Desk(Arc::new(Mutex::new(State {
             name: options.name.clone(),
             standing,
             permitted_until: Instant::now(),
+            forced_here_until: Instant::now(),
+            forced_until: Instant::now(),
             waits_for: "this member looks for its cluster".to_owned(),
             unlogged_since: None,
             logged_at: Instant::now(),
         })));
-        let sockets = listeners.clients.iter().map(|client| {
-            let routes = desk.for_clients(client.serves);
-            Ok((client.socket.once_more()?, routes))
-        });
-        let _client_ports = serve(sockets.collect())?;
-        Ok(Lobby {
+        Lobby {
             desk,
             lasting: options.pace().of(LASTING),
-            _client_ports,
-        })
+            peer_port,
+            client_ports: None,
+        }
     }
 
-    /// What the lobby answers on the peer port.
+    /// Begins to answer clients. Until then their connections queue, which serves them better in an ordinary restart.
+    pub(super) fn open(&mut self, listeners: &Listeners) -> Result<(), StartError> {
+        if !self.is_open() {
+            // The server for peers answers on a shared port.
+            let sockets = listeners
+                .clients
+                .iter()
+                .filter(|client| !client.is_shared)
+                .map(|client| {
+                    let routes = self.desk.for_clients(client.serves);
+                    Ok((client.socket.once_more()?, routes))
+                });
+            self.client_ports = Some(serve(sockets.collect())?);
+        }
+        Ok(())
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        self.client_ports.is_some()
+    }
+
+    /// Whether an operator forces the bootstrap at any member.
+    pub(super) fn is_forced(&self) -> bool {
+        Instant::now() < self.desk.state().forced_until
+    }
+
+    pub(super) fn is_forced_here(&self) -> bool {
+        Instant::now() < self.desk.state().forced_here_until
+    }
+
+    /// What the lobby answers on the peer port, which clients may share.
     pub(super) fn for_peers(&self) -> RoutesBuilder {
         let discovery = Service::new("kvorum.v1.PeerDiscovery", self.desk.clone())
-            .unary("Survey", |desk, _: Request<SurveyRequest>| {
+            .unary("Survey", |desk, request: Request<SurveyRequest>| {
+                if request.get_ref().is_forced {
+                    desk.state().forced_until = Instant::now() + PERMISSION;
+                }
                 let name = desk.state().name.clone();
                 Box::pin(async move { Ok(encode(name, desk.standing())) })
             })
             .unary("Admit", |desk, _: Request<AdmitRequest>| {
                 Box::pin(async { Err::<Response<AdmitResponse>, _>(desk.refusal()) })
             });
-        RoutesBuilder::default().service(discovery)
+        RoutesBuilder::default()
+            .service(discovery)
+            .service(self.desk.for_operators())
     }
 
     pub(super) fn standing(&self) -> Standing {
         self.desk.standing()
     }
 
-    pub(super) fn hold(&self, holding: Holding, content: Option<Content>) {
+    pub(super) fn hold(&self, holding: Holding, content: Option<Content>, has_set_aside: bool) {
         let standing = &mut self.desk.state().standing;
         standing.holding = holding;
         standing.content = content;
+        standing.has_set_aside = has_set_aside;
     }
 
-    /// Tells clients, the log and the supervisor why the member waits.
+    /// Tells clients, peers, the log and the supervisor why the member waits.
     pub(crate) fn wait_for(&self, why: &str, report: Report<'_>) {
         let mut state = self.desk.state();
         if !without_numbers(&state.waits_for).eq(without_numbers(why)) {
@@ -123,6 +161,7 @@ impl Lobby {
             tracing::warn!("waiting: {why}");
         }
         drop(state);
+        self.peer_port.explain(&self.desk.text());
         report(&Availability {
             was_ready: false,
             description: format!("waiting: {why}"),
@@ -167,8 +206,15 @@ impl Desk {
         Outcome::NotApplied.mark(Status::unavailable(format!("kvorum: {}", self.text())))
     }
 
-    fn permit(&self) -> FoundResponse {
-        self.state().permitted_until = Instant::now() + PERMISSION;
+    fn permit(&self, force: bool) -> FoundResponse {
+        let until = Instant::now() + PERMISSION;
+        let mut state = self.state();
+        state.permitted_until = until;
+        if force {
+            state.forced_here_until = until;
+            state.forced_until = until;
+        }
+        drop(state);
         FoundResponse {
             waits_for: self.text(),
         }
@@ -181,14 +227,17 @@ impl Desk {
         if !matches!(serves, Serves::All | Serves::Grpc) {
             return routes;
         }
-        let discovery = Service::new("kvorum.v1.Discovery", self.clone())
-            .unary("Found", |desk, _: Request<FoundRequest>| {
-                Box::pin(async { Ok(Response::new(desk.permit())) })
+        routes.service(self.for_operators())
+    }
+
+    fn for_operators(&self) -> Service<Desk> {
+        Service::new("kvorum.v1.Discovery", self.clone())
+            .unary("Found", |desk, request: Request<FoundRequest>| {
+                Box::pin(async move { Ok(Response::new(desk.permit(request.get_ref().force))) })
             })
             .unary("Resize", |desk, _: Request<ResizeRequest>| {
                 Box::pin(async { Err::<Response<ResizeResponse>, _>(desk.refusal()) })
-            });
-        routes.service(discovery)
+            })
     }
 }
 

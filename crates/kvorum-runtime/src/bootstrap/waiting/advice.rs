@@ -1,0 +1,148 @@
+//! What a member that cannot start tells its operator: why, and what to do. No advice deletes data.
+
+use kvorum_node::shell::word;
+use kvorum_options::MemberOptions;
+
+use super::volume::Volume;
+use crate::bootstrap::discovery::{self, survey::Survey};
+use crate::bootstrap::evidence::{Answer, Evidence, Peer};
+use crate::bootstrap::origin::{Obstacle, Refusal};
+use crate::directory::{aside, refuse_any_content};
+use crate::ending::StartError;
+
+const RECOVER_OR_FORCE: &str = "start the members that have its data, or restore it with `kvorum recover`; for a new, empty cluster, \
+                                run `kvorum cluster found --force`";
+
+pub(super) fn advice(
+    obstacle: &Obstacle,
+    evidence: &Evidence,
+    volume: &Volume<'_>,
+    survey: Option<&Survey<'_>>,
+) -> String {
+    let options = volume.options;
+    let survey = || survey.expect("only a member with --discover has such an obstacle");
+    match obstacle {
+        Obstacle::Peer(peer) => about_peer(peer, options),
+        Obstacle::SetAside(None) => {
+            let places: Vec<String> = aside::list(volume.dir())
+                .iter()
+                .map(|place| place.display().to_string())
+                .collect();
+            format!(
+                "a cluster existed, and this member has only data that was set aside, in {}; {RECOVER_OR_FORCE}",
+                places.join(", ")
+            )
+        }
+        Obstacle::SetAside(Some(ordinal)) => set_aside_at(&survey().roster.members[*ordinal].name),
+        Obstacle::Backup(uuid) => format!(
+            "this member is empty, but {} holds the backup of cluster {uuid:032x}; {RECOVER_OR_FORCE}, or set another backup-to",
+            options.backup.to
+        ),
+        Obstacle::Grace => "this member is new, and is asking its peers whether it has run before".to_owned(),
+        Obstacle::NotExpected => StartError::Refused(refusals(evidence)).to_string(),
+        Obstacle::NotAdmitted(caller, why) => format!(
+            "this member lost its data, and the cluster of {} does not admit it: {why}; it joins after `kvorum member replace {}`",
+            caller.name,
+            word(&options.name)
+        ),
+        Obstacle::StandbyExists(caller) => format!(
+            "cannot begin a new standby: {} is empty, but member {} of a running cluster expects this member; mount its disk, or \
+             run `kvorum member replace {}`",
+            options.data_dir.display(),
+            caller.name,
+            word(&options.name)
+        ),
+        Obstacle::Successor(uuid) => format!(
+            "this member joins the recovered cluster {uuid:032x}, which has not admitted it yet; start the other members, or run \
+             `kvorum recover` again"
+        ),
+        Obstacle::DamagedLog => {
+            "if the cluster has no quorum, `kvorum recover` restores it in place; stop this member before \
+                                 `kvorum restore` reads its directory"
+                .to_owned()
+        }
+        Obstacle::Objection(why) => why.clone(),
+        Obstacle::Discovery(obstacle) => {
+            let standings = evidence.standings.as_deref().unwrap_or_default();
+            discovery::advice::advice(obstacle, standings, survey(), volume)
+        }
+    }
+}
+
+fn about_peer(peer: &Peer, options: &MemberOptions) -> String {
+    let name = &peer.name;
+    let own = word(&options.name);
+    let address = options.peer_address();
+    if peer.invitation.is_some() {
+        return match peer.has_leader {
+            true => format!(
+                "the cluster of {name} expects this member, but does not confirm its address {address}; run `kvorum member update \
+                 {own} --peer {address}`, or start this member with --join"
+            ),
+            false => format!(
+                "the cluster of {name} expects this member, but has no leader; start its other members, or start this one with --join"
+            ),
+        };
+    }
+    match peer.answer {
+        Answer::Knows if peer.has_leader => format!(
+            "this member lost its data; mount its disk, or run `kvorum member replace {own}`, after which it joins by itself"
+        ),
+        Answer::Knows | Answer::Removed if !peer.has_leader => format!(
+            "this member lost its data, and the cluster of {name} has no leader; mount its disk, or run `kvorum member replace {own}` \
+             once the others have a quorum; if the quorum is lost, run `kvorum recover`"
+        ),
+        Answer::Removed => format!(
+            "this member lost its data, or was removed; {name} says: {}",
+            peer.refusal
+        ),
+        Answer::OtherCluster => format!(
+            "{name} runs another cluster than these settings would bootstrap, and says: {}; this member joins that cluster once it is \
+             expected; for a new cluster, check --cluster-token and --initial-cluster, or run `kvorum cluster found --force`",
+            peer.refusal
+        ),
+        Answer::SetAside => set_aside_at(name),
+        _ => format!(
+            "this member is empty, but {name} has the data of a cluster, and does not serve yet; {RECOVER_OR_FORCE}"
+        ),
+    }
+}
+
+fn set_aside_at(name: &str) -> String {
+    format!("a cluster existed, and {name} has data that was set aside; {RECOVER_OR_FORCE}")
+}
+
+/// Why no peer has invited this member, with each reason once.
+pub(super) fn refusals(evidence: &Evidence) -> String {
+    let mut reasons: Vec<&str> = Vec::new();
+    for peer in evidence.peers.iter().flatten() {
+        if !peer.refusal.is_empty() && !reasons.contains(&peer.refusal.as_str()) {
+            reasons.push(&peer.refusal);
+        }
+    }
+    match reasons.is_empty() {
+        true => "no peer in --initial-cluster expects this member".to_owned(),
+        false => reasons.join("; also: "),
+    }
+}
+
+pub(super) fn refused(options: &MemberOptions, refusal: Refusal) -> StartError {
+    match refusal {
+        Refusal::NoWish => {
+            let why = "it is empty, and this member is not configured to start a cluster (--bootstrap, \
+                       SERVICE_RAFT_LEADER=true) or to join one (--join-through, SERVICE_RAFT_JOIN_ADDR)";
+            refuse_any_content(options)
+                .err()
+                .unwrap_or_else(|| StartError::directory(options, why.to_owned()))
+        }
+        Refusal::StandbyOfSeveral => StartError::other(
+            "a standby of etcd begins with one member; remove --initial-cluster, and add the others with `kvorum member add`",
+        ),
+        Refusal::StandbyWithOnePort => StartError::other(
+            "a standby that begins with several members needs a port for peers; give --listen-peer another one than --listen-client",
+        ),
+        Refusal::StandbyWithStoreElsewhere => StartError::other(
+            "a standby of etcd begins with its store in --data-dir; remove --store-dir, and move the store after the first start",
+        ),
+    }
+}

@@ -1,0 +1,172 @@
+//! The questions of a member without `--discover` to its peers. They change nothing in a running peer.
+
+use std::time::Duration;
+
+use kvorum_model::MemberRecord;
+use kvorum_node::discovery::{Holding, Standing};
+use kvorum_node::peers::{Hello, Verdict};
+use kvorum_options::MemberOptions;
+use kvorum_proto::REASON;
+use kvorum_proto::current::SurveyRequest;
+use tokio::task::JoinSet;
+use tonic::Status;
+
+use crate::bootstrap::discovery::survey;
+use crate::bootstrap::evidence::{Answer, Caller, Invitation, Peer};
+use crate::bootstrap::join_failures::JoinFailures;
+use crate::bootstrap::peer_port::introduce;
+use crate::directory::identity::Identity;
+use crate::peers::dial::Calls;
+use crate::peers::handshake::own_hello;
+use crate::peers::refusals::{Ground, parse_refusal};
+
+/// How long silent peers may delay the start of a member with data.
+const BRIEF: Duration = Duration::from_secs(1);
+
+/// Whom a member asks, and as whom.
+#[derive(Clone)]
+pub(super) struct Inquiry {
+    calls: Calls,
+    peers: Vec<Caller>,
+    /// `None` for a member that only wants to join.
+    as_member: Option<Hello>,
+    as_joiner: Hello,
+    /// Whether to pass an operator's `--force` on to the waiting peers.
+    pub(super) is_forced: bool,
+}
+
+impl Inquiry {
+    pub(super) fn new(
+        options: &MemberOptions,
+        calls: &Calls,
+        identity: Option<&Identity>,
+        caller: Option<&Caller>,
+    ) -> Inquiry {
+        let listed = options.initial_members();
+        let others = listed.iter().filter(|member| member.name != options.name);
+        let peers = others.map(|member| Caller {
+            name: member.name.clone(),
+            addresses: options.initial_member_addresses(member),
+        });
+        let addresses = options.peer_addresses().iter().map(ToString::to_string).collect();
+        Inquiry {
+            calls: calls.clone(),
+            peers: peers.chain(caller.cloned()).collect(),
+            as_member: identity.map(|identity| own_hello(identity, 0, &MemberRecord::default())),
+            as_joiner: Hello::of_joiner(&options.name, addresses),
+            is_forced: false,
+        }
+    }
+
+    /// The answers of all peers, ordered by name.
+    pub(super) async fn ask_all(&self) -> Vec<Peer> {
+        let mut peers = self.questions().join_all().await;
+        peers.sort_by(|one, other| one.name.cmp(&other.name));
+        peers
+    }
+
+    /// The answers that arrive within [`BRIEF`], and before a peer accepts this member.
+    pub(super) async fn ask_briefly(&self) -> Vec<Peer> {
+        let deadline = tokio::time::Instant::now() + BRIEF;
+        let mut questions = self.questions();
+        let mut peers = Vec::new();
+        while let Ok(Some(Ok(peer))) = tokio::time::timeout_at(deadline, questions.join_next()).await
+            && !matches!(peer.answer, Answer::Accepts(_))
+        {
+            peers.push(peer);
+        }
+        peers
+    }
+
+    fn questions(&self) -> JoinSet<Peer> {
+        self.peers
+            .iter()
+            .map(|peer| self.clone().ask(peer.clone()))
+            .collect()
+    }
+
+    async fn ask(self, Caller { name, addresses }: Caller) -> Peer {
+        let mut peer = Peer {
+            name,
+            ..Peer::default()
+        };
+        let mut failures = JoinFailures::default();
+        for address in &addresses {
+            if let Some(hello) = &self.as_member {
+                peer.answer = self.answer(&peer.name, address, hello).await;
+            }
+            let is_refused = peer.knows_member() || peer.answer == Answer::OtherCluster;
+            if is_refused || matches!(peer.answer, Answer::Accepts(_)) {
+                let introduction = introduce(&self.calls, address, &self.as_joiner.name, 0).await;
+                peer.has_leader = introduction.is_ok_and(|introduction| introduction.has_leader);
+            }
+            if is_refused || self.as_member.is_none() {
+                match self.invitation(address).await {
+                    Ok(invitation) => peer.invitation = Some(invitation),
+                    Err(status) => _ = failures.note(address, &status),
+                }
+            }
+            if peer.answer != Answer::Silent || peer.invitation.is_some() {
+                break;
+            }
+        }
+        peer.refusal = failures.to_string();
+        peer
+    }
+
+    /// A running peer answers the handshake, and a starting one the survey.
+    async fn answer(&self, name: &str, address: &str, hello: &Hello) -> Answer {
+        let request = SurveyRequest {
+            member_id: 0,
+            is_forced: self.is_forced,
+        };
+        let (greeted, surveyed) = tokio::join!(
+            self.calls.ask(address, hello.clone()),
+            survey::ask(&self.calls, name, address, request)
+        );
+        let refusal = match greeted {
+            Ok(answer) => return Answer::Accepts(answer.cluster_uuid),
+            Err(refusal) => refusal,
+        };
+        match (
+            Ground::against(hello.member, &refusal),
+            parse_refusal(&refusal, address, hello.member),
+        ) {
+            (Ground::Removed(_), _) => Answer::Removed,
+            (Ground::LostData(_) | Ground::OtherHistory, _) => Answer::Knows,
+            (_, Some((_, Verdict::OtherCluster(_)))) => Answer::OtherCluster,
+            _ => surveyed.as_ref().map_or(Answer::Silent, of_starting_peer),
+        }
+    }
+
+    async fn invitation(&self, address: &str) -> Result<Invitation, Status> {
+        match self.calls.ask(address, self.as_joiner.clone()).await {
+            Ok(hello) => {
+                let mut expected_at = hello.others.get(&hello.to).into_iter().flatten();
+                Ok(Invitation {
+                    member: hello.to,
+                    token_hash: hello.token_hash,
+                    cluster_uuid: hello.cluster_uuid,
+                    is_for_own_address: expected_at.any(|at| self.as_joiner.addresses.contains(at)),
+                })
+            }
+            Err(status)
+                if !status.metadata().contains_key(REASON) && self.calls.is_etcd_at(address).await =>
+            {
+                Err(Status::unavailable(format!(
+                    "{address} runs etcd, and kvorum cannot be a member of an etcd cluster; remove this member with \
+                 `etcdctl member remove`, stop all members, and start them as kvorum on their data directories"
+                )))
+            }
+            Err(status) => Err(status),
+        }
+    }
+}
+
+fn of_starting_peer(standing: &Standing) -> Answer {
+    match standing.holding {
+        Holding::Nothing | Holding::Memory if standing.has_set_aside => Answer::SetAside,
+        Holding::Nothing | Holding::Memory => Answer::Empty,
+        _ => Answer::HasData,
+    }
+}
