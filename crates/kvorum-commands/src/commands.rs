@@ -38,6 +38,7 @@ pub mod member;
 pub mod mv;
 pub mod promote;
 pub mod put;
+pub mod recover;
 pub mod restore;
 pub mod role;
 pub mod search;

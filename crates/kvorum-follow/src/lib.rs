@@ -32,7 +32,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
-use kvorum_api::core::site::AskSites;
+use kvorum_api::core::site::{AskSites, Cards, Question};
 use kvorum_api::core::standby::AskSource;
 use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_mvcc::follow::Phase;
@@ -183,11 +183,14 @@ impl Standby {
     /// The way on which requests ask other sites for their state.
     pub fn sites(&self) -> Arc<AskSites> {
         let options = self.options.clone();
-        Arc::new(move |question| {
-            let options = options.clone();
-            Box::pin(async move { Dialer::probe(&options, question).await })
-        })
+        Arc::new(move |question| describe_sites(&options, question))
     }
+}
+
+/// Asks the members of other sites for their state.
+pub fn describe_sites(options: &StandbyOptions, question: Question) -> Cards {
+    let options = options.clone();
+    Box::pin(async move { Dialer::probe(&options, question).await })
 }
 
 /// Notes the source's position while a leader vouches for its history, so that this member needs no hash when it is elected.

@@ -29,6 +29,7 @@ use crate::ending::StartError;
 use crate::inbox::{Notice, NoticeSender};
 use crate::peers::PeerNet;
 use crate::peers::bulletins::Bulletins;
+use crate::succession::journal::recovery_of;
 
 /// From this feature level on, all members exchange bulletins.
 const BULLETINS_LEVEL: u32 = 7;
@@ -214,6 +215,13 @@ pub(crate) fn content_of(entry: &Entry) -> Option<Content> {
 }
 
 impl Member for Backed {
+    fn predecessors(&self) -> Vec<u128> {
+        recovery_of(&self.data_dir)
+            .into_iter()
+            .flat_map(|recovery| recovery.replaces)
+            .collect()
+    }
+
     fn standing(&self) -> Option<Standing> {
         let (status, mut standing) = (self.handle.status(), Standing::default());
         (standing.cluster, standing.id, standing.leader) = (status.cluster.uuid, status.id, status.leader);

@@ -24,7 +24,7 @@ mod initial;
 mod join_failures;
 mod names;
 mod origin;
-mod peer_port;
+pub(crate) mod peer_port;
 pub mod restore;
 mod running_cluster;
 mod self_join;
@@ -35,6 +35,7 @@ mod waiting;
 use std::path::Path;
 
 use kvorum_api::audit::Audit;
+use kvorum_node::discovery::Content;
 use kvorum_options::MemberOptions;
 use kvorum_wal::RealDisk;
 
@@ -47,7 +48,9 @@ use crate::directory::{Directory, is_initialized, others};
 use crate::ending::{End, ServeError, StartError};
 use crate::listeners::ClientListener;
 use crate::member::{Member, PeerSetup, Recovered};
-use crate::threads::standby::has_copy;
+use crate::participant::Participant;
+use crate::succession::journal::recovery_of;
+use crate::threads::standby::{has_copy, has_source};
 
 /// One start of a member.
 pub(crate) struct Bootstrap<'a> {
@@ -89,7 +92,8 @@ impl Bootstrap<'_> {
             Some(false) => force::rearm(self.options),
             None => {}
         }
-        let mut waiting = Waiting::new(self.options, self.discovery, &self.context)?;
+        let participant = Participant::new(self.options, self.context.calls.clone(), self.audit.clone());
+        let mut waiting = Waiting::new(self.options, self.discovery, participant.clone(), &self.context)?;
         let (recovered, is_adopted) = loop {
             let is_adopted = is_of_etcd(self.options);
             if is_adopted {
@@ -106,7 +110,7 @@ impl Bootstrap<'_> {
                 Err(failure) => return Err(failure.error.into()),
             }
         };
-        let member = self.start_member(recovered)?;
+        let member = self.start_member(recovered, participant)?;
         let lobby = waiting.finish(&member, &self.context);
         let clients = match self.wait_until_fit(&member, is_adopted, lobby) {
             Ok(()) => self.context.into_client_sockets(self.options)?,
@@ -136,15 +140,20 @@ impl Bootstrap<'_> {
         Ok(directory)
     }
 
-    fn start_member(&mut self, recovered: Recovered) -> Result<Member, ServeError> {
+    fn start_member(&mut self, recovered: Recovered, participant: Participant) -> Result<Member, ServeError> {
         let context = &mut self.context;
+        let service = participant.clone();
         let peers = PeerSetup {
             calls: context.calls.clone(),
             sockets: context.take_peer_sockets(),
             adoption: adoption::outcome(self.options),
             wanted: self.discovery.map(|discovery| discovery.wanted().into()),
+            add_services: Box::new(move |routes| service.add_to(routes)),
         };
         let member = Member::start(self.options, context.runtime, recovered, peers, self.audit)?;
+        context
+            .runtime
+            .spawn(participant.watch(member.handle.clone(), context.restart.clone()));
         // A new member has the directory of its log only now.
         fence(self.options);
         Ok(member)
@@ -156,6 +165,18 @@ impl Bootstrap<'_> {
         if is_adopted && !self.options.shares_peer_port() {
             // etcd's clients would cancel their watches at a member that answers as a learner, or without a leader.
             self.context.close_client_ports();
+            runtime.block_on(member.wait_for_data(stopped))?;
+        }
+        if !Content::of(&member.handle.status()).has_state && recovery_of(&self.options.data_dir).is_some() {
+            // This member votes before it has any data, and would answer local reads from an empty store.
+            match &lobby {
+                Some(lobby) => lobby.wait_for(
+                    "a recovery is unfinished: this member has not received the recovered data yet; start the other members, or if \
+                     none has that data, run `kvorum recover` again",
+                    self.report,
+                ),
+                None => self.context.close_client_ports(),
+            }
             runtime.block_on(member.wait_for_data(stopped))?;
         }
         let others = self
@@ -173,7 +194,7 @@ impl Bootstrap<'_> {
         }
         // With one port for both, a member that has joined can get its data only while it serves.
         let can_wait = !self.options.shares_peer_port() || member.is_sole_voter();
-        if self.options.standby.is_on() && can_wait && !has_copy(&member.handle) {
+        if has_source(self.options, &member.handle) && can_wait && !has_copy(&member.handle) {
             match &lobby {
                 Some(lobby) => lobby.wait_for(
                     "this standby has not received its first copy; see its log",

@@ -23,9 +23,12 @@ mod ending;
 mod inbox;
 mod listeners;
 mod member;
+mod participant;
 mod peers;
+pub mod recover;
 mod released;
 mod serve;
+mod succession;
 mod threads;
 
 pub use bootstrap::adoption::{SwapError, Unswap, choose_founder};
@@ -60,15 +63,16 @@ mod tests {
         "inbox",
         "ending",
         "directory",
-        "descriptors",
         "succession",
         "peers",
         "listeners",
         "backup",
         "threads",
         "member",
+        "participant",
         "bootstrap",
         "serve",
+        "recover",
         "released",
     ];
 

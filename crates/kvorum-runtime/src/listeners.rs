@@ -115,6 +115,15 @@ impl Listeners {
         Calls::new(options, self.peer_tls.clone(), self.plaintext_peers.clone())
     }
 
+    /// Creates that client for a command that runs beside the member.
+    pub(crate) fn calls_without_ports(options: &MemberOptions) -> Result<Calls, String> {
+        Ok(Calls::new(
+            options,
+            certificates::of_peers(options)?,
+            Arc::default(),
+        ))
+    }
+
     /// Duplicates the socket that serves peers, so that a temporary server can use it during startup.
     pub(crate) fn peer_socket(&self) -> std::io::Result<Socket> {
         let shared = self.clients.iter().find(|client| client.is_shared);

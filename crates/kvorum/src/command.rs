@@ -82,6 +82,7 @@ commands! {
         Upgrade(upgrade::UpgradeArgs) => upgrade::run,
         Backup(backup::BackupArgs) => backup::run,
         Snapshot(snapshot::SnapshotArgs) => snapshot::run,
+        Recover(recover::RecoverArgs) => recover::run,
         Restore(restore::RestoreArgs) => restore::run,
         Promote(promote::PromoteArgs) => promote::run,
         Standby(standby::StandbyArgs) => standby::run,

@@ -71,6 +71,25 @@ impl Audit {
         Some(RequestAudit::begin(log.clone(), method, client))
     }
 
+    /// Records that this member gives up its data for `revision`, which an operator recovers at the peer address `from`.
+    pub fn note_recovery(&self, from: &str, revision: i64) {
+        let Some(log) = &self.0 else { return };
+        let record = record::Record {
+            time: record::now(),
+            member: &log.member,
+            from,
+            user: None,
+            auth: Proof::None,
+            status_only: false,
+            method: "kvorum recover",
+            target: &record::Target::default(),
+            outcome: record::Outcome::Ok,
+            error: None,
+            revision: Some(revision),
+        };
+        log.writer.push(&record.line(), false);
+    }
+
     /// Waits until each queued line has been written, or dropped because the output failed. Returns false if the
     /// deadline passes first.
     pub fn wait_until_written(&self, deadline: Instant) -> bool {

@@ -231,7 +231,7 @@ pub(crate) fn find_within(archive: &Archive, at: Moment) -> Result<Backup, Failu
         .map_err(failure)
 }
 
-fn moment_of(at: Option<Moment>) -> BackupMoment {
+pub(crate) fn moment_of(at: Option<Moment>) -> BackupMoment {
     match at {
         Some(Moment::Revision(revision)) => BackupMoment::Revision(revision),
         Some(Moment::Time(ms)) => BackupMoment::Time(ms),

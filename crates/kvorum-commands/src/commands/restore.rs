@@ -155,7 +155,7 @@ pub fn run(args: RestoreArgs) -> Result<(), Failure> {
 }
 
 /// The source, if it is a URL or a directory with a backup. The folder of its cluster shows a backup that has lost its marker.
-fn backup_location(source: &Path) -> Option<&str> {
+pub(crate) fn backup_location(source: &Path) -> Option<&str> {
     let location = source.to_str()?;
     let Ok(entries) = source.read_dir() else {
         return (location.contains("://") && !source.exists()).then_some(location);

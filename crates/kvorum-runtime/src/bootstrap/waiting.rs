@@ -34,6 +34,7 @@ use crate::ending::{Restart, StartError};
 use crate::member::Member;
 use crate::member::availability::Availability;
 use crate::member::stored::is_before_first_election;
+use crate::participant::{Participant, Settled};
 use crate::peers::dial::await_names;
 
 /// The pause between two rounds.
@@ -56,6 +57,7 @@ pub(super) type Report<'a> = &'a mut dyn FnMut(&Availability);
 pub(super) struct Waiting<'a> {
     evidence: Evidence,
     lobby: Lobby,
+    participant: Participant,
     discovery: Option<&'a Discovery>,
     survey: Option<Survey<'a>>,
     /// The last questions of a member without `--discover`.
@@ -87,6 +89,7 @@ impl<'a> Waiting<'a> {
     pub(super) fn new(
         options: &MemberOptions,
         discovery: Option<&'a Discovery>,
+        participant: Participant,
         context: &StartContext<'_>,
     ) -> Result<Waiting<'a>, StartError> {
         let survey = discovery.map(|discovery| discovery.survey(context.calls.clone()));
@@ -94,6 +97,7 @@ impl<'a> Waiting<'a> {
         Ok(Waiting {
             evidence: Evidence::of(options, roster.map(|roster| roster.own)),
             lobby: Lobby::new(options, roster, context.peer_port.clone()),
+            participant,
             discovery,
             survey,
             inquiry: None,
@@ -183,6 +187,16 @@ impl<'a> Waiting<'a> {
         report: Report<'_>,
     ) -> Result<Round, StartError> {
         self.look(volume, context)?;
+        if volume.has_changed() {
+            return Ok(Round::Disturbed);
+        }
+        self.evidence.successor = match self.participant.settle(&volume.claim, context.runtime.handle())? {
+            Settled::Proceed => None,
+            Settled::Successor(uuid) => Some(uuid),
+            Settled::Changed => return Ok(Round::Reopen),
+            Settled::Disturbed => return Ok(Round::Disturbed),
+            Settled::Wait(why) => return self.wait(&why, volume, context, report),
+        };
         loop {
             match origin::choose(&self.evidence) {
                 _ if volume.has_changed() => return Ok(Round::Disturbed),
@@ -227,7 +241,7 @@ impl<'a> Waiting<'a> {
                 Holding::Nothing => "this member is new, and is asking its peers whether it has run before",
                 _ => "this member is starting",
             };
-            context.answer_peers_with(why, self.lobby.for_peers())?;
+            context.answer_peers_with(why, self.participant.add_to(self.lobby.for_peers()))?;
         }
         if self.discovery.is_some() {
             evidence.objection = match evidence.on_disk {

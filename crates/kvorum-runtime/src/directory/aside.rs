@@ -39,10 +39,15 @@ pub(crate) fn list(dir: &Path) -> Vec<PathBuf> {
     found
 }
 
+/// Where [`set_aside`] will put the data.
+pub(crate) fn next_place(data_dir: &Path) -> PathBuf {
+    unused(data_dir, PREFIX)
+}
+
 /// Moves identity, log and store out of the way of a new member. Returns where they are. The caller has the lock.
 pub(crate) fn set_aside(options: &MemberOptions) -> io::Result<PathBuf> {
     let dir = &options.data_dir;
-    let aside = unused(dir, PREFIX);
+    let aside = next_place(dir);
     create_dir(&aside)?;
     rename(&dir.join("identity"), &aside.join(MOVING))?;
     move_parts(&Places::of(options), &aside)?;

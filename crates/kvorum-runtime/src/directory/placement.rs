@@ -14,6 +14,10 @@ use super::aside::is_aside;
 
 /// The entries of a data directory that hold a member's data, besides `identity`.
 const DATA: [&str; 3] = ["log", "store", "vote"];
+/// The directory with the files of `kvorum recover`.
+pub(crate) const RECOVERY: &str = "recovery";
+/// The beginning of the name of a directory in which that command builds new data.
+pub(crate) const STAGE: &str = ".recovering-";
 /// The entries that a member may create before its log.
 const PRELIMINARY: [&str; 3] = ["lock", "identity", "identity.tmp"];
 
@@ -60,6 +64,12 @@ fn is_member(dir: &Path) -> bool {
             Ok(()) if found == *BEGINNING => true,
             _ => dir.join("lock").exists() && dir.join("store").exists(),
         }
+}
+
+pub(crate) fn is_stage(entry: &Path) -> bool {
+    entry
+        .file_name()
+        .is_some_and(|name| name.as_encoded_bytes().starts_with(STAGE.as_bytes()))
 }
 
 /// Whether the directory is open to all users, like `/tmp`.
@@ -237,6 +247,7 @@ pub(crate) fn holds_nothing(entry: &Path) -> bool {
     let name = entry.file_name().unwrap_or_default();
     if is_aside(entry)
         || name == super::yielded::FILE
+        || (name == RECOVERY && !is_member(entry))
         || name == "lost+found"
         // Space that the log has reserved for its next vote.
         || name == "vote.tmp"
@@ -248,7 +259,8 @@ pub(crate) fn holds_nothing(entry: &Path) -> bool {
     match std::fs::symlink_metadata(entry) {
         Ok(_) if super::fence::is_only_fence(entry) => true,
         Ok(found) if found.is_dir() => {
-            let is_inert = |inner: PathBuf| is_aside(&inner) || inner.ends_with("lost+found");
+            let is_inert =
+                |inner: PathBuf| is_aside(&inner) || is_stage(&inner) || inner.ends_with("lost+found");
             std::fs::read_dir(entry)
                 .is_ok_and(|mut entries| entries.all(|inner| inner.is_ok_and(|inner| is_inert(inner.path()))))
         }

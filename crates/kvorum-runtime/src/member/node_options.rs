@@ -54,7 +54,11 @@ pub(crate) fn node_options(
     Ok(kvorum_node::Options {
         raft,
         record,
-        fresh_uuid: random()?.max(1),
+        // The members of a recovered cluster have agreed on its UUID before its first election.
+        fresh_uuid: match identity.cluster_uuid {
+            0 => random()?.max(1),
+            agreed => agreed,
+        },
         held_requests_max: options.requests_max,
         forward_bytes_max: MIB,
         batch_bytes_max: 4 * MIB,

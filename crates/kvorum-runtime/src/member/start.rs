@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use kvorum_api::audit::Audit;
 use kvorum_api::core::conditions::Conditions;
 use kvorum_api::core::report::Reporter;
+use kvorum_api::grpc::routes::RoutesBuilder;
 use kvorum_api::memory::write_budget::WriteBudget;
 use kvorum_api::metrics::{Detail, Metrics};
 use kvorum_api::replica::handle::{
@@ -73,6 +74,8 @@ pub(crate) struct PeerSetup {
     pub(crate) adoption: Option<Adoption>,
     /// The members that the cluster may have; `None` without `--discover`.
     pub(crate) wanted: Option<Arc<Wanted>>,
+    /// Adds the services that a port for clients must not offer.
+    pub(crate) add_services: Box<dyn FnOnce(RoutesBuilder) -> RoutesBuilder>,
 }
 
 impl Member {
@@ -423,8 +426,9 @@ impl Network {
             identity: identity.clone(),
             wanted: peers.wanted,
         };
+        let routes = (peers.add_services)(peer_service::routes(&peer_service));
         let peer_port = (!peers.sockets.is_empty())
-            .then(|| open_peer_port(runtime.clone(), peers.sockets, peer_service.clone()))
+            .then(|| open_peer_port(runtime.clone(), peers.sockets, routes))
             .transpose()?;
 
         Ok(Network {
@@ -613,11 +617,11 @@ fn publisher(
 fn open_peer_port(
     runtime: tokio::runtime::Handle,
     listeners: Vec<Socket>,
-    service: PeerService,
+    routes: RoutesBuilder,
 ) -> Result<HttpServer, ServeError> {
     const PURPOSE: &str =
         "this is a member's peer port; clients use its client port (--listen-client or --listen-client-urls)";
-    let routes = peer_service::routes(&service)
+    let routes = routes
         .purpose(PURPOSE)
         .otherwise(|| {
             Reason::PeerPort.refusal(tonic::Code::Unimplemented, format!("unknown service: {PURPOSE}"))

@@ -58,6 +58,7 @@ pub(crate) fn read(
     };
     apply_log(&mut replica, committed).map_err(StartError::Other)?;
     status.revision = replica.apply.machine().revision();
+    status.cluster = replica.apply.machine().cluster();
 
     let view = replica.apply.machine().reader().view();
     let auth = view.auth();

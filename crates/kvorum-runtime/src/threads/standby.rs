@@ -12,6 +12,7 @@ use tokio::runtime::Builder;
 use tokio::sync::oneshot;
 
 use crate::ending::StartError;
+use crate::succession::journal::recovery_of;
 
 const READY_POLL: Duration = Duration::from_millis(100);
 
@@ -23,7 +24,7 @@ pub(crate) fn open(options: &MemberOptions, handle: &ReplicaHandle) -> Result<Ar
 
 /// Does the member's part in a standby or site, until this future is dropped. Returns only if it cannot, with the reason.
 pub(crate) async fn run(options: &MemberOptions, standby: &Arc<Standby>, handle: &ReplicaHandle) -> String {
-    if options.standby.is_on()
+    if has_source(options, handle)
         && let Err(why) = on_own_thread(options, standby.clone()).await
     {
         return why;
@@ -41,6 +42,12 @@ pub(crate) async fn run(options: &MemberOptions, standby: &Arc<Standby>, handle:
         Ok(()) => unreachable!("the work for a site does not end"),
         Err(why) => why,
     }
+}
+
+/// Whether `--standby-of` counts. A recovered primary may still have the setting, but has no role among sites any more.
+pub(crate) fn has_source(options: &MemberOptions, handle: &ReplicaHandle) -> bool {
+    options.standby.is_on()
+        && (handle.state().following().is_some() || recovery_of(&options.data_dir).is_none())
 }
 
 fn is_site_with_data(handle: &ReplicaHandle) -> bool {

@@ -55,6 +55,7 @@ mod portions;
 mod privacy;
 mod program;
 mod quota;
+mod recover;
 mod recovery;
 mod released;
 mod removal;

@@ -27,7 +27,7 @@ pub struct Backup {
     pub(super) archive: Archive,
     pub(super) plan: Plan,
     /// See [`kvorum_backup::Catalog::substitutes`].
-    substitutes: Vec<Plan>,
+    pub(super) substitutes: Vec<Plan>,
     newest: Point,
     term: Option<u64>,
     /// Set if the newest moment is wanted, and a hole cuts later changes off.
@@ -239,7 +239,7 @@ impl Backup {
     }
 
     /// Runs `replay` from the newest base that is not damaged. If no way leads to the moment, it tries `substitutes`.
-    fn around_damage<T>(
+    pub(super) fn around_damage<T>(
         &self,
         substitutes: &[Plan],
         notes: &mut Vec<String>,

@@ -14,6 +14,7 @@ mod replay;
 mod revisions;
 mod saved;
 pub(crate) mod state;
+pub(crate) mod successor;
 pub(crate) mod survivor;
 mod target;
 mod tools;

@@ -25,7 +25,7 @@ pub(crate) struct State {
     /// See [`RestoreOptions::follows`].
     pub(super) follows: Option<u64>,
     pub(super) in_doubt: u64,
-    notes: Vec<String>,
+    pub(super) notes: Vec<String>,
 }
 
 /// Creates the store for a [`State`] in `dir`.
@@ -145,7 +145,11 @@ impl State {
         Ok(state)
     }
 
-    fn of_survivor(survivor: &Survivor, store: LsmStore, progress: Progress<'_>) -> Result<State, Error> {
+    pub(super) fn of_survivor(
+        survivor: &Survivor,
+        store: LsmStore,
+        progress: Progress<'_>,
+    ) -> Result<State, Error> {
         let (mut frames, mut sink, mut read) = (survivor.machine.snapshot(), SnapshotSink::new(store)?, 0);
         while let Some(frame) = frames.next_frame()? {
             read += frame.len() as u64;

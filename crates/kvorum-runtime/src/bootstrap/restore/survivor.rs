@@ -21,6 +21,7 @@ use crate::clock;
 use crate::directory::aside;
 use crate::directory::identity::Identity;
 use crate::directory::log_disk::LogDisk;
+use crate::directory::placement::is_stage;
 use crate::directory::recovery::apply_log;
 use crate::member::node_options::node_options;
 
@@ -47,21 +48,24 @@ impl Survivor {
     /// Fails if `from` contains no member data or cannot be locked, if its log or store cannot be copied or read, or if
     /// an entry cannot be applied. The message has one line.
     pub(super) fn open(from: &Path, work: &Path, skip: &[SkipEntry]) -> Result<Survivor, Error> {
+        // The lock must not appear in a directory that is no member's.
+        identity_in(from)?;
+        let _lock = lock(from)?;
+        copy_part(from, "store", work)?;
+        copy_part(from, "log", work)?;
+        Ok(Survivor {
+            _lock,
+            ..Survivor::open_copy(from, work, skip)?
+        })
+    }
+
+    /// Like [`Survivor::open`], if the log and the store are in `work` already.
+    pub(super) fn open_copy(from: &Path, work: &Path, skip: &[SkipEntry]) -> Result<Survivor, Error> {
         let invalid = |why: &str| ErrorKind::Invalid.in_directory(from, why);
         let damaged = |why: &dyn std::fmt::Display| ErrorKind::Damaged.in_directory(from, why);
-        let identity = Identity::load_read_only(from).map_err(|error| damaged(&error))?;
-        let identity = identity.filter(|identity| identity.started).ok_or_else(|| {
-            match crate::directory::placement::member_below(from).or_else(|| aside::list(from).pop()) {
-                Some(below) => invalid(&format!(
-                    "it contains no data of a member; {} does",
-                    below.display()
-                )),
-                None => invalid("it contains no data of a member"),
-            }
-        })?;
-        let lock = lock(from)?;
-        let store_dir = copy_part(from, "store", work)?;
-        let log_dir = copy_part(from, "log", work)?;
+        let identity = identity_in(from)?;
+        let store_dir = work.join("store");
+        let log_dir = work.join("log");
         // With --log-dir, the second copy of the vote is beside the identity. Only the repair of a damaged log needs it.
         let vote_dir = from.join("vote").exists().then(|| from.to_owned());
         let open_store = match LsmStore::exists(&store_dir).map_err(|error| damaged(&error))? {
@@ -102,7 +106,7 @@ impl Survivor {
         Ok(Survivor {
             machine: replica.apply.into_machine(),
             in_doubt: last.saturating_sub(known),
-            _lock: lock,
+            _lock: None,
         })
     }
 
@@ -139,6 +143,21 @@ pub fn store_only_warning(revision: Revision) -> String {
     format!(
         "warning: recovered revision {revision} from the store alone; later writes may be missing, even acknowledged ones"
     )
+}
+
+fn identity_in(from: &Path) -> Result<Identity, Error> {
+    let invalid = |why: &str| ErrorKind::Invalid.in_directory(from, why);
+    let damaged = |why: &dyn std::fmt::Display| ErrorKind::Damaged.in_directory(from, why);
+    let identity = Identity::load_read_only(from).map_err(|error| damaged(&error))?;
+    identity.filter(|identity| identity.started).ok_or_else(|| {
+        match crate::directory::placement::member_below(from).or_else(|| aside::list(from).pop()) {
+            Some(below) => invalid(&format!(
+                "it contains no data of a member; {} does",
+                below.display()
+            )),
+            None => invalid("it contains no data of a member"),
+        }
+    })
 }
 
 /// Keeps the member in `from` from starting.
@@ -199,13 +218,18 @@ fn open_log(
     }
 }
 
+/// Whether this entry in the directory of a log or a store is no part of it.
+pub(super) fn is_left_out(entry: &Path) -> bool {
+    aside::is_aside(entry) || is_stage(entry) || entry.ends_with("lost+found")
+}
+
 /// Copies a directory to a new one, durably, without what is set aside in it.
 pub(crate) fn copy(from: &Path, to: &Path) -> io::Result<()> {
     std::fs::create_dir(to)?;
     for entry in std::fs::read_dir(from)? {
         let entry = entry?;
         let (from, to) = (entry.path(), to.join(entry.file_name()));
-        if aside::is_aside(&from) || from.ends_with("lost+found") {
+        if is_left_out(&from) {
             continue;
         }
         match std::fs::metadata(&from)?.is_dir() {

@@ -1,0 +1,214 @@
+//! Hands a confirmed recovery to the member on this machine, and watches the members carry it out.
+
+use std::time::{Duration, Instant};
+
+use kvorum_api::activity::now_ms;
+use kvorum_node::shell::word;
+
+use super::Operator;
+use super::host::{Host, POLL};
+use super::plan::{Plan, later_writes, withdrawn};
+use super::source;
+use super::survey::list;
+use crate::bootstrap::restore::Progress;
+use crate::participant::message::{Addresses, Question, Report};
+use crate::participant::short;
+use crate::succession::journal::{self, PROPOSAL, Proposal};
+use crate::succession::protocol::{Objection, Recovery, Role, Uuid};
+
+/// How long the command waits for each step, beside the time in which data travels.
+const STEP_TIMEOUT: Duration = Duration::from_secs(120);
+const BYTES_PER_SECOND_MIN: u64 = 1 << 20;
+const BACKUP_POLL: Duration = Duration::from_millis(500);
+
+pub(super) enum Outcome {
+    Decided,
+    Withdrawn(String),
+}
+
+/// Fails if the outcome is not known.
+pub(super) fn propose(host: &Host, recovery: &Recovery, progress: Progress<'_>) -> Result<Outcome, String> {
+    let Recovery {
+        successor,
+        host: name,
+        ..
+    } = recovery;
+    let proposal = Proposal {
+        recovery: recovery.clone(),
+        confirmed_ms: now_ms(),
+    };
+    journal::write(&host.options.data_dir, PROPOSAL, &proposal)
+        .map_err(|error| format!("cannot write the proposal: {error}"))?;
+    let deadline = Instant::now() + STEP_TIMEOUT;
+    while Instant::now() < deadline {
+        progress("stopping the old cluster", 0, 0);
+        if let Ok(report) = host.ask_own(Question::Attend) {
+            let record = &report.standing.record;
+            if record.has_passed(*successor) {
+                return Ok(Outcome::Decided);
+            }
+            if report.proposal != Some(*successor) && !record.has_agreed(*successor) {
+                let objection = report.objection.unwrap_or(Objection::Absent(name.clone()));
+                return Ok(Outcome::Withdrawn(withdrawn(&objection)));
+            }
+        }
+        host.advance().map_err(|error| {
+            format!("{error}; {name} finishes or withdraws the recovery at its next start")
+        })?;
+        std::thread::sleep(POLL);
+    }
+    Err(format!(
+        "{name} has not decided the recovery; it finishes or withdraws it at its next start; see `kvorum doctor`"
+    ))
+}
+
+/// Waits until the members vote and the first full backup is stored. `source` is the cluster of the recovered state.
+pub(super) fn wait(
+    host: Host,
+    plan: &Plan,
+    source: Uuid,
+    store_bytes: u64,
+    operator: &mut impl Operator,
+) -> Result<(), String> {
+    let recovery = &plan.recovery;
+    let revision = recovery.origin.revision;
+    if host.is_stopped() {
+        let reports: Vec<Report> = host.ask_own(Question::Report).into_iter().collect();
+        tell_way_back(&host, recovery, &reports, source, operator);
+        operator.tell(&format!(
+            "Revision {revision} is in place, but {} is stopped. Start it to finish the recovery.",
+            recovery.host
+        ));
+        return Ok(());
+    }
+
+    let timeout = STEP_TIMEOUT + Duration::from_secs(store_bytes / BYTES_PER_SECOND_MIN);
+    let reports = operator.show(|progress| wait_for_members(&host, recovery, timeout, progress))?;
+    tell_way_back(&host, recovery, &reports, source, operator);
+    if plan.keeps_backup {
+        operator.show(|progress| wait_for_backup(&host, recovery.successor, timeout, progress))?;
+    } else if !host.options.backup.to.is_empty() {
+        operator.tell(
+            "warning: no full backup of the recovered cluster is known to be stored; see `kvorum doctor`",
+        );
+    }
+    operator.tell(&format!(
+        "Recovered revision {revision}; cluster {} serves with {}.",
+        short(recovery.successor),
+        list(&recovery.participants)
+    ));
+    Ok(())
+}
+
+fn wait_for_members(
+    host: &Host,
+    recovery: &Recovery,
+    timeout: Duration,
+    progress: Progress<'_>,
+) -> Result<Vec<Report>, String> {
+    let participants = recovery.participants.iter();
+    let addresses: Addresses = participants
+        .map(|name| (name.clone(), recovery.seats[name].address.clone()))
+        .collect();
+    let deadline = Instant::now() + timeout;
+    loop {
+        progress("waiting for the members to receive the data", 0, 0);
+        let answers = host.ask(addresses.clone(), Question::Report);
+        let is_missing = |name: &&String| {
+            !answers[*name]
+                .as_ref()
+                .is_ok_and(|report| serves(report, recovery))
+        };
+        let missing = list(addresses.keys().filter(is_missing));
+        if missing.is_empty() {
+            return Ok(answers.into_values().flatten().collect());
+        }
+        if Instant::now() > deadline {
+            return Err(format!(
+                "the recovery is decided, but these members do not serve yet: {missing}; they finish by themselves while they run; see \
+                 `kvorum doctor`"
+            ));
+        }
+        std::thread::sleep(POLL);
+    }
+}
+
+fn serves(report: &Report, recovery: &Recovery) -> bool {
+    let Some(replica) = report.data.replica() else {
+        return false;
+    };
+    replica.dataset.cluster == recovery.successor
+        && report.data.running().is_some_and(|running| running.is_ready)
+        && replica
+            .seats
+            .get(&report.standing.name)
+            .is_some_and(|seat| seat.role != Role::Newcomer)
+        && (replica.size.is_some() || recovery.origin.size.is_none())
+}
+
+fn wait_for_backup(
+    host: &Host,
+    successor: Uuid,
+    timeout: Duration,
+    progress: Progress<'_>,
+) -> Result<(), String> {
+    let deadline = Instant::now() + timeout;
+    while Instant::now() < deadline {
+        progress("waiting for the first full backup", 0, 0);
+        if let Ok(archive) = source::open(&host.options, &host.options.backup.to)
+            && archive.uuid() == successor
+            && archive.catalog().is_ok_and(|catalog| !catalog.spans().is_empty())
+        {
+            return Ok(());
+        }
+        std::thread::sleep(BACKUP_POLL);
+    }
+    Err(
+        "the recovered cluster serves, but has not stored its first full backup yet; see `kvorum doctor`"
+            .to_owned(),
+    )
+}
+
+/// Names the newest data that was set aside. Of equal ones, it is that of the host.
+fn tell_way_back(
+    host: &Host,
+    recovery: &Recovery,
+    reports: &[Report],
+    source: Uuid,
+    operator: &mut impl Operator,
+) {
+    let kept = reports
+        .iter()
+        .filter_map(|report| Some((report, report.kept.as_ref()?)));
+    let newest = kept.max_by_key(|(report, kept)| {
+        (
+            kept.last,
+            kept.revision,
+            report.standing.name == host.options.name,
+        )
+    });
+    let Some((report, kept)) = newest else { return };
+    let discarded = kept.revision - recovery.origin.revision;
+    // A stopped host may have missed writes, and the others set their data aside only after its start.
+    if kept.cluster == source && discarded > 0 && !host.is_stopped() {
+        operator.tell(&format!("Discarded {}.", later_writes(discarded)));
+    }
+    let dir = format!(
+        "{}/{}",
+        report.data_dir,
+        kept.aside.as_deref().unwrap_or_default()
+    );
+    let config = match operator.config() {
+        Some(file) if report.standing.name == host.options.name => {
+            format!(" --config {}", word(&file.to_string_lossy()))
+        }
+        Some(_) => " --config FILE".to_owned(),
+        None => String::new(),
+    };
+    operator.tell(&format!(
+        "To go back to revision {}, run `kvorum recover --from {}{config}` on the machine of {}.",
+        kept.revision,
+        word(&dir),
+        report.standing.name
+    ));
+}

@@ -1,0 +1,153 @@
+//! The files of a recovery in the data directory.
+//!
+//! ```text
+//! recovery/journal    the member's record
+//! recovery/proposal   what the operator has confirmed, until the member has decided or withdrawn it
+//! recovery/attend     tells the next process that the member has stopped for a recovery
+//! recovery/visit      a random number of the command, which only the member of this directory can tell
+//! recovery/lock       locked while the command runs
+//! ```
+//!
+//! The directory is not hidden, so that `rm -r DIR/*` deletes it together with the data that it is about.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use kvorum_wal::disk::{RealDisk, read_file, replace_file_durably};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::protocol::{Position, Record, Recovery, Uuid};
+use crate::directory::identity::Identity;
+use crate::directory::moves::create_dir;
+use crate::directory::placement::RECOVERY;
+
+const JOURNAL: &str = "journal";
+pub(crate) const PROPOSAL: &str = "proposal";
+pub(crate) const ATTEND: &str = "attend";
+pub(crate) const VISIT: &str = "visit";
+pub(crate) const LOCK: &str = "lock";
+
+const FORMAT: &str = "kvorum-recovery 1";
+const FILE_BYTES_MAX: usize = 4 << 20;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Journal {
+    pub(crate) record: Record,
+    /// The last usable data that a recovery has set aside.
+    pub(crate) kept: Option<Dataset>,
+}
+
+/// Only a caller who can write to the data directory can propose a recovery.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Proposal {
+    pub(crate) recovery: Recovery,
+    /// When the operator confirmed it, in Unix ms.
+    pub(crate) confirmed_ms: u64,
+}
+
+/// A member's copy of the state of a cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Dataset {
+    pub(crate) cluster: Uuid,
+    pub(crate) last: Position,
+    /// The applied revision. The log may have later writes.
+    pub(crate) revision: i64,
+    /// Its name in the data directory, if it is set aside.
+    pub(crate) aside: Option<String>,
+}
+
+impl Journal {
+    pub(crate) fn load(data_dir: &Path) -> io::Result<Journal> {
+        Ok(read(data_dir, JOURNAL)?.unwrap_or_default())
+    }
+
+    pub(crate) fn store(&self, data_dir: &Path) -> io::Result<()> {
+        write(data_dir, JOURNAL, self)
+    }
+
+    /// Forgets the decision if an operator has since put other data into the directory. Returns whether it did.
+    pub(crate) fn drop_outdated(&mut self, identity: Option<&Identity>) -> bool {
+        let is_switching = self.record.is_switching;
+        let is_outdated = |decided: &mut Recovery| {
+            !is_switching && identity.is_some_and(|identity| identity.cluster_uuid != decided.successor)
+        };
+        self.record.decided.take_if(is_outdated).is_some()
+    }
+}
+
+/// The recovery that has created the cluster of the member in this directory, as far as that member knows.
+pub(crate) fn recovery_of(data_dir: &Path) -> Option<Recovery> {
+    let decided = Journal::load(data_dir).ok()?.record.decided?;
+    let identity = Identity::load(&RealDisk, data_dir).ok()??;
+    (decided.successor == identity.cluster_uuid).then_some(decided)
+}
+
+pub(crate) fn path(data_dir: &Path, name: &str) -> PathBuf {
+    data_dir.join(RECOVERY).join(name)
+}
+
+/// Each file has a line with its format and checksum, and then JSON.
+fn heading(json: &str) -> String {
+    format!("{FORMAT} {:08x}", crc32c::crc32c(json.as_bytes()))
+}
+
+/// Returns `None` if the file does not exist.
+pub(crate) fn read<T: DeserializeOwned>(data_dir: &Path, name: &str) -> io::Result<Option<T>> {
+    let path = path(data_dir, name);
+    let unreadable =
+        |why: &dyn std::fmt::Display| io::Error::other(format!("cannot read {}: {why}", path.display()));
+    let bytes = match read_file(&RealDisk, &path, FILE_BYTES_MAX) {
+        Ok(Some(bytes)) => bytes,
+        Err(error) if error.kind() != io::ErrorKind::NotADirectory => return Err(unreadable(&error)),
+        // An operator may have left a file with the name of the directory.
+        Ok(None) | Err(_) => return Ok(None),
+    };
+    match String::from_utf8_lossy(&bytes).split_once('\n') {
+        Some((first, json)) if first == heading(json) => {
+            serde_json::from_str(json).map_err(|error| unreadable(&error))
+        }
+        _ => Err(unreadable(
+            &"it is damaged, or from a newer kvorum; remove it once the other members have a leader",
+        )),
+    }
+}
+
+pub(crate) fn write(data_dir: &Path, name: &str, content: &impl Serialize) -> io::Result<()> {
+    let json = serde_json::to_string_pretty(content)? + "\n";
+    create_dir(&data_dir.join(RECOVERY))?;
+    replace_file_durably(
+        &RealDisk,
+        &path(data_dir, name),
+        format!("{}\n{json}", heading(&json)).as_bytes(),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn damaged_journal_is_not_the_same_as_none() -> io::Result<()> {
+        let dir = tempfile::tempdir()?;
+        let mut journal = Journal::load(dir.path())?;
+        journal.record.disk = u128::MAX;
+        journal.store(dir.path())?;
+        assert_eq!(Journal::load(dir.path())?, journal);
+
+        let file = path(dir.path(), JOURNAL);
+        for damaged in [
+            std::fs::read_to_string(&file)?.replace("false", "true"),
+            String::new(),
+        ] {
+            std::fs::write(&file, damaged)?;
+            assert!(
+                Journal::load(dir.path())
+                    .unwrap_err()
+                    .to_string()
+                    .contains("damaged")
+            );
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,170 @@
+//! Exchanges the data of a member for that of its successor. Files are only renamed, and a second call completes an interrupted one.
+//!
+//! The host's new data waits in a *stage*: a directory `.recovering-UUID` with an identity and a store. It lies in `recovery`, or in
+//! the store's directory if that is on another mount.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use kvorum_node::recovery::founding_write;
+use kvorum_options::MemberOptions;
+use kvorum_wal::{RealDisk, Wal};
+
+use super::journal;
+use super::protocol::{Recovery, Uuid};
+use crate::directory::identity::Identity;
+use crate::directory::moves::{create_dir, crosses_mount, entries, entries_named, move_into, rename};
+use crate::directory::placement::{RECOVERY, STAGE, log_dir, store_dir};
+use crate::directory::{aside, log_options, notes};
+
+fn stage_name(successor: Uuid) -> String {
+    format!("{STAGE}{successor:032x}")
+}
+
+/// Creates an empty stage from which files can be renamed into the store's directory.
+pub(crate) fn create_stage(options: &MemberOptions, successor: Uuid) -> io::Result<PathBuf> {
+    let usual = journal::path(&options.data_dir, &stage_name(successor));
+    let in_store = store_dir(options).join(stage_name(successor));
+    create_dir(&usual)?;
+    if options.store_dir.is_none() && !store_dir(options).exists() {
+        return Ok(usual);
+    }
+    create_dir(&store_dir(options))?;
+    // Only a rename tells whether two directories are on one mount.
+    match rename(&usual, &in_store) {
+        Err(error) if crosses_mount(&error) => {
+            std::fs::remove_dir(&usual)?;
+            create_dir(&in_store).map(|()| in_store)
+        }
+        moved => moved.and_then(|()| rename(&in_store, &usual)).map(|()| usual),
+    }
+}
+
+/// All stages, including those that an interrupted command has left.
+pub(crate) fn stages(options: &MemberOptions) -> io::Result<Vec<PathBuf>> {
+    let mut found = Vec::new();
+    for dir in [options.data_dir.join(RECOVERY), store_dir(options)] {
+        found.extend(entries_named(&dir, |name| name.starts_with(STAGE))?);
+    }
+    Ok(found)
+}
+
+pub(crate) fn find_stage(options: &MemberOptions, successor: Uuid) -> io::Result<Option<PathBuf>> {
+    Ok(stages(options)?
+        .into_iter()
+        .find(|stage| stage.ends_with(stage_name(successor))))
+}
+
+/// Deletes a stage, which holds only a copy of its source.
+pub(crate) fn discard_stage(options: &MemberOptions, successor: Uuid) -> io::Result<()> {
+    find_stage(options, successor)?.map_or(Ok(()), std::fs::remove_dir_all)
+}
+
+/// Sets the old data aside, and installs the stage if this member has one. The caller has the lock.
+pub(crate) fn run(options: &MemberOptions, recovery: &Recovery) -> io::Result<()> {
+    let present = Identity::load(&RealDisk, &options.data_dir).map_err(io::Error::other)?;
+    if present.is_some_and(|identity| identity.cluster_uuid != recovery.successor) {
+        let place = aside::set_aside(options)?;
+        tracing::warn!(
+            "set aside the data from before the recovery, in {}",
+            place.display()
+        );
+    }
+    notes::clear(&options.data_dir)?;
+    note_predecessor(&options.data_dir, recovery)?;
+    match find_stage(options, recovery.successor)? {
+        Some(stage) => install(options, &stage, recovery.origin.term),
+        None => Ok(()),
+    }
+}
+
+/// Lets a member with `discover` start although a peer still runs the old cluster.
+pub(crate) fn note_predecessor(data_dir: &Path, recovery: &Recovery) -> io::Result<()> {
+    notes::REPLACES.write(data_dir, recovery.origin.predecessor)
+}
+
+/// The identity comes first, because a start refuses a store without one. The journal keeps the member from using it too early.
+fn install(options: &MemberOptions, stage: &Path, term: u64) -> io::Result<()> {
+    let identity = Identity::load(&RealDisk, stage).map_err(io::Error::other)?;
+    let identity =
+        identity.ok_or_else(|| io::Error::other(format!("{} has lost its identity", stage.display())))?;
+    identity
+        .store(&RealDisk, &options.data_dir)
+        .map_err(io::Error::other)?;
+    move_into(&entries(&stage.join("store"))?, &store_dir(options))?;
+
+    let dir = log_dir(options);
+    if Wal::exists(&RealDisk, &dir).map_err(io::Error::other)? {
+        return Ok(());
+    }
+    let mut first = founding_write(&identity.initial_members);
+    first.hard_state = Some(kvorum_wal::HardState { term, vote: 0 });
+    let log_options = log_options(options.log_dir.is_some(), &options.data_dir);
+    let created =
+        Wal::create(RealDisk, &dir, log_options, &identity.log_mark(), &first).and_then(|mut log| {
+            log.prepare_next()?;
+            log.close()
+        });
+    created.map_err(io::Error::other)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    fn identity(cluster_uuid: Uuid) -> Identity {
+        Identity {
+            member: 1,
+            name: "a".to_owned(),
+            token: "kvorum".to_owned(),
+            token_hash: cluster_uuid,
+            cluster_uuid,
+            incarnation: cluster_uuid,
+            initial_members: vec![1],
+            started: true,
+        }
+    }
+
+    #[test]
+    fn switch_goes_on_from_each_point_and_sets_aside_only_the_old_data()
+    -> Result<(), Box<dyn std::error::Error>> {
+        let mut recovery = Recovery {
+            successor: 2,
+            ..Recovery::default()
+        };
+        recovery.origin.term = 9;
+        for done in 0..=4 {
+            let dir = tempfile::tempdir()?;
+            let mut options = MemberOptions::default();
+            options.data_dir = dir.path().to_owned();
+            let store = store_dir(&options);
+            let stage = create_stage(&options, 2)?;
+            for (place, cluster) in [(dir.path(), 1), (stage.as_path(), 2)] {
+                identity(cluster).store(&RealDisk, place)?;
+                fs::create_dir(place.join("store"))?;
+                fs::write(place.join("store/CURRENT"), cluster.to_string())?;
+                fs::write(place.join("store/g-1"), cluster.to_string())?;
+            }
+
+            let steps: [&dyn Fn() -> io::Result<()>; 4] = [
+                &|| aside::set_aside(&options).map(drop),
+                &|| fs::copy(stage.join("identity"), dir.path().join("identity")).map(drop),
+                &|| move_into(&[stage.join("store/CURRENT")], &store),
+                &|| run(&options, &recovery),
+            ];
+            steps[..done].iter().try_for_each(|step| step())?;
+            run(&options, &recovery)?;
+
+            let old = dir.path().join("set-aside-1");
+            assert_eq!(aside::list(dir.path()).len(), 1);
+            for file in ["store/CURRENT", "store/g-1"] {
+                assert_eq!(fs::read_to_string(old.join(file))?, "1");
+                assert_eq!(fs::read_to_string(dir.path().join(file))?, "2");
+            }
+            assert!(Wal::exists(&RealDisk, &log_dir(&options))?);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,185 @@
+//! Who may recover which cluster, and from what.
+
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
+
+use super::*;
+use crate::sites::{caught_up, fail_over, new_standby};
+
+/// A machine with the settings and the addresses of `original`, but with a disk of its own.
+fn clone_of(original: &Member, dir: &Path) -> Member {
+    let mut clone = Member::new("clone", dir, &[]);
+    clone.name.clone_from(&original.name);
+    clone.peer.clone_from(&original.peer);
+    clone.settings.clone_from(&original.settings);
+    clone
+}
+
+#[tokio::test]
+async fn copy_does_not_harm_its_original() {
+    let cluster = running(2, Formation::InitialCluster).await;
+    let mut clone = clone_of(&cluster.members[0], cluster.dir.path());
+    let refused = refuses(&clone, "--at 2 --yes --force", "another process answers as n0").await;
+    refused.failed(1, &["`kvorum restore`"]);
+
+    // Behind a firewall, the copy finds only itself, and the backup.
+    let unreachable = Member::new("n1", cluster.dir.path(), &[]);
+    clone.peer = unreachable.client.clone();
+    clone.settings.push(format!(
+        "--initial-cluster=n0={},n1={}",
+        clone.peer, unreachable.peer
+    ));
+    refuses(
+        &clone,
+        "--lost n1 --yes",
+        "from another cluster, or from other addresses",
+    )
+    .await;
+    refuses(&clone, "--lost n1 --yes --force", "still writes to").await;
+
+    put(&cluster, 0, "second").await;
+    assert!(!cluster.members.iter().any(has_set_aside));
+}
+
+#[tokio::test]
+async fn foreign_source_takeover_notice_and_missing_role_are_refused() {
+    let mut cluster = members(1, Formation::InitialCluster).await;
+    cluster.members[0].settings.push("--bcrypt-cost=4".to_owned());
+    start(&mut cluster).await;
+    let host = &cluster.members[0];
+    try_run(&["recover", "--yes", "--config", "/nonexistent.toml"])
+        .await
+        .failed(2, &["/nonexistent.toml"]);
+
+    let folders = backup(&cluster)
+        .read_dir()
+        .unwrap()
+        .map(|entry| entry.unwrap().path());
+    let notice = folders
+        .into_iter()
+        .find(|path| path.join("bases").exists())
+        .unwrap()
+        .join("takeover");
+    std::fs::write(&notice, "").unwrap();
+    let refused = refuses(host, "--at 2 --yes", "warnings above").await;
+    assert!(refused.stdout.contains("has shared this location"), "{refused:?}");
+    std::fs::remove_file(notice).unwrap();
+
+    let mut stranger = Member::new("stranger", cluster.dir.path(), &[]);
+    stranger.start();
+    stranger.client().put("key", "foreign").await.unwrap();
+    let snapshot = cluster.dir.path().join("foreign.snapshot");
+    done(&stranger, &format!("snapshot save {}", snapshot.display())).await;
+    let from = format!("--from {} --yes", snapshot.display());
+    refuses(host, &from, "from another cluster").await;
+
+    for words in [
+        "user add app:secret",
+        "user add root:secret",
+        "user grant-role root root",
+        "auth enable",
+    ] {
+        done(host, words).await;
+    }
+    refuses(host, &format!("{from} --force"), "role root").await;
+    refuses(host, &format!("{from} --force --user app:secret"), "role root").await;
+    recovers(
+        host,
+        &format!("{from} --force --user root:secret"),
+        &["from another cluster"],
+    )
+    .await;
+    has(host, "foreign").await;
+}
+
+/// A client port answers the call just as the peer port of version 0.5.0 does.
+#[tokio::test]
+async fn running_member_without_the_call_is_never_called_lost() {
+    let mut cluster = members(2, Formation::InitialCluster).await;
+    cluster.members[1].client = cluster.members[1].peer.clone();
+    start(&mut cluster).await;
+    for words in ["--at 2 --yes", "--at 2 --yes --lost n1"] {
+        let refused = refuses(&cluster.members[0], words, "n1 runs, but cannot take part").await;
+        assert!(!refused.error().contains("--lost"), "{refused:?}");
+    }
+    refuses(&cluster.members[1], "--at 2 --yes", "separate port for peers").await;
+}
+
+#[tokio::test]
+async fn only_a_primary_is_recovered_and_its_standby_rejoins() {
+    let mut cluster = running(1, Formation::InitialCluster).await;
+    let mut standby = new_standby(
+        "away",
+        cluster.dir.path(),
+        &cluster.members[0],
+        &["--heartbeat-interval=20ms"],
+    );
+    standby.start();
+    caught_up(&standby, &cluster.members[0]).await;
+    refuses(&standby, "--yes --force", "`kvorum promote`")
+        .await
+        .failed(1, &["`kvorum standby rejoin`"]);
+
+    // Sites that switch over name each other.
+    cluster.members[0].kill().await;
+    cluster.members[0]
+        .settings
+        .push(format!("--standby-of={}", standby.client));
+    cluster.members[0].start();
+    put(&cluster, 0, "second").await;
+    recovers(
+        &cluster.members[0],
+        "--at 2 --yes",
+        &[&standby.client, "`kvorum standby rejoin`"],
+    )
+    .await;
+    done(&standby, "standby rejoin --yes").await;
+    caught_up(&standby, &cluster.members[0]).await;
+    has(&standby, "first").await;
+
+    cluster.members[0].kill().await;
+    fail_over(&standby).await;
+    refuses(&cluster.members[0], "--yes --force", "was promoted").await;
+}
+
+#[tokio::test]
+async fn root_works_as_the_owner_and_follows_no_planted_link() {
+    const SERVICE: u32 = 991;
+    // The service's user may not be able to enter the directory of the other tests.
+    let top = tempfile::tempdir().unwrap();
+    let data = top.path().join("data");
+    std::fs::set_permissions(top.path(), std::fs::Permissions::from_mode(0o755)).unwrap();
+    std::fs::create_dir(&data).unwrap();
+    if chown(&data, Some(SERVICE), Some(SERVICE)).is_err() {
+        return kvorum_testkit::skip("only root can change owners");
+    }
+
+    let mut cluster = running(1, Formation::InitialCluster).await;
+    let snapshot = cluster.dir.path().join("snapshot");
+    let member = &mut cluster.members[0];
+    done(member, &format!("snapshot save {}", snapshot.display())).await;
+    member.kill().await;
+    member.settings.clear();
+    member.data_dir.clone_from(&data);
+    let from = format!("--from {} --yes", snapshot.display());
+
+    let of_root = top.path().join("of-root");
+    std::fs::create_dir(&of_root).unwrap();
+    symlink(&of_root, data.join("recovery")).unwrap();
+    refuses(member, &from, "ermission denied").await;
+    assert_eq!(of_root.read_dir().unwrap().count(), 0);
+
+    std::fs::remove_file(data.join("recovery")).unwrap();
+    recovers(member, &from, &["Start it"]).await;
+    for file in [
+        "identity",
+        "lock",
+        "log/vote",
+        "store/CURRENT",
+        "recovery/journal",
+    ] {
+        assert_eq!(data.join(file).metadata().unwrap().uid(), SERVICE, "{file}");
+    }
+    member.start();
+    has(member, "first").await;
+    member.kill().await;
+}
