@@ -485,6 +485,9 @@ impl Node {
         self.refresh_deletions(context);
         self.measure_lags(context);
         self.refresh_pins();
+        if self.is_log_blocked() {
+            self.raft.purge_for_space();
+        }
         self.refresh_reads(context);
         self.refresh_leases(context);
         self.expire_changes(context);

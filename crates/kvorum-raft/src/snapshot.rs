@@ -258,6 +258,16 @@ impl Raft {
             self.keep_above
         };
         let beyond_limit = self.log.index_with_at_most_above(self.options.retain_bytes_max);
+        self.purge_up_to(needed.min(self.wanted_above).max(beyond_limit));
+    }
+
+    /// LG4: a log that has no space for its next write stops keeping entries for lagging peers and for the backup. Otherwise one
+    /// stuck follower would stop the whole cluster.
+    pub fn purge_for_space(&mut self) {
+        self.purge_up_to(Index::MAX);
+    }
+
+    fn purge_up_to(&mut self, wanted: Index) {
         let fetched = self.as_leader().and_then(|leader| {
             leader
                 .peers
@@ -271,9 +281,7 @@ impl Raft {
             .chain(self.apply_fetch_from())
             .min()
             .unwrap_or(Index::MAX);
-        let to = needed
-            .min(self.wanted_above)
-            .max(beyond_limit)
+        let to = wanted
             .min(self.pinned.filter(|_| self.is_leader()).unwrap_or(Index::MAX))
             .min(self.flushed)
             .min(self.applied)

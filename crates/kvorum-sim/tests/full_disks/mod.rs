@@ -31,6 +31,11 @@ fn a_log_takes_back_the_spare_that_it_gave_to_the_store() {
 }
 
 #[test]
+fn full_logs_keep_no_entries_for_a_stuck_follower() {
+    recover(1673..=1673);
+}
+
+#[test]
 fn a_seed_fills_the_disks_in_the_same_way_each_time() {
     assert_eq!(run_filling(1, None).trace, run_filling(1, None).trace);
 }
@@ -41,7 +46,8 @@ fn planted_bugs_of_full_disks_are_found() {
     for (bug, likely_world, symptom) in [
         (SpaceBug::FullStoreIsFatal, 42, "cannot apply: store: no space"),
         (SpaceBug::StartRollsBack, 3, "needs disk space for its start"),
-        (SpaceBug::DeletionsUnchecked, 90, "does not recover"),
+        // The member never finishes the deletion, and is restarted until its log is full, too.
+        (SpaceBug::DeletionsUnchecked, 51, "no space for the log"),
         (SpaceBug::NoRoomForLeases, 42, "does not recover"),
         (SpaceBug::PurgeWaitsForWrites, 768, "does not recover"),
         (SpaceBug::LogKeepsSpares, 477, "does not recover"),
