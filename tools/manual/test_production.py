@@ -23,7 +23,8 @@ WORKSTATION = "10.0.0.254"
 MACHINES = ["10.0.0.1", "10.0.0.2", "10.0.0.3"]
 S3_HOST = "s3.example.com"
 AS_SHOP = "--cert certs/shop.crt --key certs/shop.key"
-PATIENT_CURL = "curl --silent --fail --retry 60 --retry-delay 1 --retry-all-errors"
+CURL = "curl --silent --fail"
+PATIENT_CURL = f"{CURL} --retry 60 --retry-delay 1 --retry-all-errors"
 
 
 def sh(command, **options):
@@ -113,9 +114,13 @@ class Production(unittest.TestCase):
         a.expect("kvorum get shop/drill --timeout 500ms", "error: …127.0.0.1:2379…/etc/kvorum/kvorum.toml…")
         a.expect("setpriv --reuid 1000 kvorum status", "…\nerror: cannot read /etc/kvorum.env: permission denied…")
 
-        other = a.run("kvorum serve --name other --data-dir /var/lib/other </dev/null >/dev/null 2>&1 & echo $!")
-        a.expect("kvorum status", "NAME …\nother 127.0.0.1:2379 leader …")
-        a.expect(f"kill -s KILL {other.output.strip()}", "")
+        # A server at the default address comes first, unless the command cannot pass its TLS.
+        for flag, printed in [("", "NAME …\nother 127.0.0.1:2379 leader …"), ("--auto-tls", "using the settings…\n…")]:
+            serve = f"kvorum serve --name other --data-dir /var/lib/other --listen-metrics 127.0.0.1:2381 {flag}"
+            other = a.run(f"{serve} </dev/null >/dev/null 2>&1 & echo $!").output.strip()
+            a.expect(f"{PATIENT_CURL} 127.0.0.1:2381/readyz", "ok")
+            a.expect("kvorum status", printed)
+            a.expect(f"kill -s KILL {other}; while {CURL} 127.0.0.1:2381/livez; do sleep 0.1; done", "…")
 
     def renew_and_restart(self):
         follow(self.workstation, "operations/tls.md", "Renew a certificate")
@@ -132,8 +137,9 @@ class Production(unittest.TestCase):
 
         # A damaged entry at the very end would count as an unfinished write.
         for value in ["to-be-damaged", "after-the-damage"]:
-            self.write(value)
-            self.expect_value(value)
+            put = f"kvorum put shop/drill {value} --context prod --endpoints {c.address}:2379 --timeout 60s"
+            self.workstation.expect(put, "OK")
+        self.expect_value("after-the-damage")
         c.damage_log("to-be-damaged")
         c.start()
         follow(a, "operations.md", "One member has lost its data")
@@ -148,7 +154,8 @@ class Production(unittest.TestCase):
         b.lose_disk()
         c.lose_disk()
         self.start_all()
-        a.expect("kvorum doctor", "…\nCRITICAL no-leader\n…\nFix: …`kvorum recover`…s3://backups/prod…\n…")
+        advice = "Fix: …`kvorum recover`…s3://backups/prod…"
+        a.expect("kvorum doctor", f"…\nCRITICAL no-leader\n…\n{advice}\n…\nCause: …b is waiting…\n…")
         follow(a, "operations.md", "Recover from quorum loss")
         self.expect_value("before-two-losses")
 
@@ -156,7 +163,9 @@ class Production(unittest.TestCase):
         for machine in self.machines:
             machine.lose_disk()
         self.start_all()
-        follow(b, "operations.md", "Recover from quorum loss")
+        b.expect("kvorum doctor --timeout 2s", "…\nCause: …`kvorum recover`…\n…\nerror: no member could check…")
+        # The page's command, whose plan now has no survivor.
+        b.expect("kvorum recover", "…\na is empty\n…\nRecovered revision …; cluster … serves with a, b, c.")
         self.expect_value("before-three-losses")
 
     def return_to_an_earlier_time(self):
@@ -182,7 +191,7 @@ class Production(unittest.TestCase):
         for address in MACHINES:
             get = f"kvorum get --context prod --endpoints {address}:2379 --timeout 60s {AS_SHOP}"
             self.workstation.expect(f"{get} shop/drill", value)
-            self.workstation.expect(f"{get} other/drill", "error: …permission denied…")
+        self.workstation.expect(f"kvorum get other/drill --timeout 60s {AS_SHOP}", "error: …permission denied…")
 
 
 if __name__ == "__main__":

@@ -29,6 +29,11 @@ pub(crate) fn in_use() -> Option<&'static InUse> {
     IN_USE.get()
 }
 
+/// Whether this process presents the member's certificate.
+pub fn supplies_certificate() -> bool {
+    in_use().is_some_and(|settings| settings.supplied.contains(&"cert"))
+}
+
 /// Records where this machine has settings, although this process connects to the default address.
 pub fn set_unused(places: String) {
     UNUSED.get_or_init(|| places);

@@ -9,7 +9,7 @@ use std::time::Duration;
 use clap::Args;
 use kvorum_cli::failure::{Code, Failure, user_message};
 use kvorum_cli::help::example;
-use kvorum_cli::{advice, escape};
+use kvorum_cli::{advice, escape, member_settings};
 use kvorum_client::Error;
 use kvorum_client::proto::current::finding::Severity;
 use kvorum_client::proto::current::member_report::Reach;
@@ -49,6 +49,7 @@ pub fn run(args: DoctorArgs) -> Result<(), Failure> {
 async fn execute(args: DoctorArgs) -> Result<(), Failure> {
     let Examination {
         has_checkup,
+        is_auth_enabled,
         viewers,
         members,
         mut findings,
@@ -66,6 +67,15 @@ async fn execute(args: DoctorArgs) -> Result<(), Failure> {
     let all = findings.len();
     findings.retain(|finding| !args.ignore.contains(&finding.code));
     print(&args.client, viewer, &members, &findings, all - findings.len())?;
+    if is_auth_enabled
+        && !findings.is_empty()
+        && args.client.user.is_none()
+        && member_settings::supplies_certificate()
+    {
+        eprintln!(
+            "note: the member's certificate grants no role, so add --user root to commands that change the cluster"
+        );
+    }
     match findings.is_empty() {
         true => Ok(()),
         false => Err(Failure::error("")),
@@ -87,7 +97,7 @@ fn no_answer(answer: &status::Answer, last_error: &str) -> Finding {
     let (problem, advice) = match runs {
         true => (
             "runs, but cannot check the cluster",
-            "Start the members that are down, if there are any, and read this member's log.",
+            "Do what its message says. Otherwise start the members that are down, and read this member's log.",
         ),
         false if cause.to_lowercase().contains("refused") => (
             "accepts no connections",

@@ -64,8 +64,8 @@ async fn watch_leader(shared: Weak<Shared>, rescue: String) {
                 );
             } else if time >= GIVE_UP_AFTER && !shared.links().is_refused() {
                 tracing::warn!(
-                    "if the unreachable members are lost, stop this one and start a new cluster from its data: \
-                     {rescue}"
+                    "if the unreachable members are lost, run `kvorum recover`, which also considers the backup; or stop this \
+                     member, and start a new cluster from its data alone: {rescue}"
                 );
             }
         }

@@ -90,8 +90,8 @@ impl Leadership {
         if first(&self.was_in_doubt, is_stuck) {
             tracing::warn!(
                 "refusing requests: no majority has confirmed the last {in_doubt} entries of this member's log \
-                 since its start; if the other members are lost, stop this one and start a new cluster from its \
-                 data: {}",
+                 since its start; if the other members are lost, run `kvorum recover`, which also considers the backup; or \
+                 stop this member, and start a new cluster from its data: {}",
                 self.rescue
             );
         }

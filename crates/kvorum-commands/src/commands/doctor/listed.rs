@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use kvorum_cli::advice;
-use kvorum_cli::failure::Failure;
+use kvorum_cli::failure::{Failure, user_message};
 use kvorum_client::proto::current::finding::Severity;
-use kvorum_client::proto::current::{Finding, MemberReport};
+use kvorum_client::proto::current::{CheckupResponse, Finding, MemberReport};
 use kvorum_client::{Client, Error};
 
 use super::{PROBE_TIMEOUT, name, no_answer, view};
@@ -21,6 +21,7 @@ const REGION_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) struct Examination {
     /// Whether any member could check its cluster.
     pub(super) has_checkup: bool,
+    pub(super) is_auth_enabled: bool,
     /// The members whose views these are, one for each site.
     pub(super) viewers: Vec<String>,
     pub(super) members: Vec<MemberReport>,
@@ -65,6 +66,7 @@ pub(super) async fn examine(args: &ClientArgs) -> Result<Examination, Failure> {
         let client = identity.client(site.endpoints.clone(), args.timeout.unwrap_or(TIMEOUT))?;
         let one = examine_cluster(args, &client).await?;
         all.has_checkup |= one.has_checkup;
+        all.is_auth_enabled |= one.is_auth_enabled;
         all.viewers.extend(one.viewers);
         all.members.extend(one.members);
         all.findings
@@ -81,7 +83,7 @@ pub(super) async fn examine(args: &ClientArgs) -> Result<Examination, Failure> {
 
 async fn examine_cluster(args: &ClientArgs, client: &Client) -> Result<Examination, Failure> {
     client.accept_status_login();
-    let checkup = match client.inspect().current_checkup().await {
+    let mut checkup = match client.inspect().current_checkup().await {
         Ok(checkup) => view::of_majority(args, client.endpoints(), checkup).await?,
         Err(Error::Unavailable { message }) => {
             let answers = status::ask(client.endpoints(), &args.identity()?, PROBE_TIMEOUT).await?;
@@ -93,6 +95,8 @@ async fn examine_cluster(args: &ClientArgs, client: &Client) -> Result<Examinati
         Err(error) => return Err(error.into()),
     };
 
+    add_own_reasons(args, &mut checkup).await?;
+
     let has_answered = |report: &&MemberReport| {
         report
             .member
@@ -102,10 +106,39 @@ async fn examine_cluster(args: &ClientArgs, client: &Client) -> Result<Examinati
     let viewers = checkup.members.iter().filter(has_answered).map(name).collect();
     Ok(Examination {
         has_checkup: true,
+        is_auth_enabled: checkup.is_auth_enabled,
         viewers,
         members: checkup.members,
         findings: checkup.findings,
     })
+}
+
+/// A member that waits, as with a damaged log or during a recovery, looks down to its peers. Its client port gives the reason.
+async fn add_own_reasons(args: &ClientArgs, checkup: &mut CheckupResponse) -> Result<(), Failure> {
+    let identity = args.identity()?;
+    let members = &checkup.members;
+    let down = checkup
+        .findings
+        .iter_mut()
+        .filter(|finding| finding.code == "member-down");
+    let asked = down.map(async |finding: &mut Finding| {
+        let member = members
+            .iter()
+            .flat_map(|report| &report.member)
+            .find(|member| member.name == finding.member)?;
+        let endpoint = status::host_port(member.client_urls.first()?).to_owned();
+        let answer = status::ask(vec![endpoint], &identity, PROBE_TIMEOUT)
+            .await
+            .ok()?
+            .pop()?;
+        let refusal = answer.status.err().filter(status::is_from_member)?;
+        finding.problem = format!("{} runs, but takes no part in the cluster.", member.name);
+        finding.cause = user_message(&refusal.to_string()).to_owned();
+        finding.advice = "Do what its message says, or read its log.".to_owned();
+        Some(())
+    });
+    futures_util::future::join_all(asked).await;
+    Ok(())
 }
 
 /// The failed endpoints that no responding cluster advertises. A whole site may be down, which no checkup would show.
