@@ -12,6 +12,7 @@ use std::time::{Duration, SystemTime};
 use clap::{Args, Subcommand};
 use kvorum_cli::failure::{self, Failure};
 use kvorum_cli::help::example;
+use kvorum_cli::text;
 use kvorum_cli::units::parse_duration;
 use kvorum_tls::Hosts;
 use rcgen::{
@@ -270,7 +271,7 @@ fn authority(dir: &Path, made: &mut Vec<PathBuf>) -> Result<Issuer<'static, KeyP
         let signed = params.self_signed(&pair).map_err(failed)?;
         made.extend(write_pair(dir, "ca", &signed.pem(), &pair, false)?);
     }
-    let read = |path: &Path| fs::read_to_string(path).map_err(|error| cannot("read", path, &error));
+    let read = |path: &Path| text::read(path, "--dir").map_err(Failure::error);
     let unusable = |path: &Path, error: rcgen::Error| {
         Failure::error(format!(
             "{} cannot be used to sign certificates: {error}",
@@ -342,6 +343,10 @@ fn write_pair(
 /// member can read a key that root has renewed.
 fn set_access(file: &fs::File, path: &Path, mut mode: u32) -> std::io::Result<()> {
     const GROUP_READS: u32 = 0o040;
+    // A pipe or a device keeps its permissions.
+    if !file.metadata()?.is_file() {
+        return Ok(());
+    }
     // An ordinary user cannot give a file away, and keeps it.
     if let Ok(former) = fs::metadata(path)
         && fchown(file, Some(former.uid()), Some(former.gid())).is_ok()

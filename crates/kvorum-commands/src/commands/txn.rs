@@ -94,8 +94,15 @@ pub fn fuzz(input: &[u8]) -> bool {
 
 /// Decodes the input as text. On failure, the message explains how to escape binary data.
 fn decoded(bytes: Vec<u8>) -> Result<String, String> {
-    text::decode(bytes)
-        .map_err(|why| format!("{why}, and write binary data with escapes in quotes, for example \"\\xff\""))
+    let text = text::decode(bytes).map_err(|why| {
+        format!("{why}, and write binary data with escapes in quotes, for example \"\\xff\"")
+    })?;
+    let has_cr_line_ends = !text.contains('\n');
+    Ok(if has_cr_line_ends {
+        text.replace('\r', "\n")
+    } else {
+        text
+    })
 }
 
 fn print(out: &mut Output, answer: &etcd::ResponseOp) -> Result<(), Failure> {
@@ -368,6 +375,7 @@ mod tests {
         // Some editors on Windows write a byte order mark.
         let marked = format!("\u{feff}{text}").into_bytes();
         assert_eq!(decoded(marked).unwrap(), text);
+        assert_eq!(decoded(b"get a\rget b\r".to_vec()).unwrap(), "get a\nget b\n");
     }
 
     fn put(key: &'static str, value: &'static str) -> etcd::RequestOp {

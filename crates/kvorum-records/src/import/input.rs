@@ -153,9 +153,14 @@ impl Input {
                 .map_err(|error| unreadable(&error))?
             {
                 0 => return Ok(None),
-                read if read > RECORD_BYTES_MAX => return Err(too_long()),
+                read if read > RECORD_BYTES_MAX => return Err(with_cause(too_long(), &self.buffer)),
                 _ if self.buffer.trim_ascii().is_empty() => self.count += 1,
-                _ => return plain_record(self.buffer.trim_ascii()).map(Some),
+                _ => {
+                    let record = plain_record(self.buffer.trim_ascii());
+                    return record
+                        .map(Some)
+                        .map_err(|failure| with_cause(failure, &self.buffer));
+                }
             }
         }
     }
@@ -303,6 +308,19 @@ fn plain_record(text: &[u8]) -> Result<InputRecord, Failure> {
     })
 }
 
+/// Adds the cause if a line was refused for something that an editor does not show.
+fn with_cause(failure: Failure, line: &[u8]) -> Failure {
+    if line.starts_with(BYTE_ORDER_MARK) {
+        failure.advise("the line begins with a byte order mark; import joined files one by one")
+    } else if line.contains(&0) {
+        failure.advise("the file is binary, or UTF-16 without a byte order mark; save it as UTF-8")
+    } else if line.trim_ascii().contains(&b'\r') {
+        failure.advise("the file has CR line ends; save it with LF or CRLF")
+    } else {
+        failure
+    }
+}
+
 /// Adds the remedy for records that other tools have printed.
 fn refused_record(why: String) -> Failure {
     if why.starts_with("unknown field") && why.contains("revision`") {
@@ -396,6 +414,19 @@ mod tests {
         }
         assert!(read(&text[..text.len() - 1])[1].contains("ends in the middle"));
         assert!(read(r#"{"key":"a","value":1}"#)[0].contains("tostring"));
+    }
+
+    #[test]
+    fn invisible_cause_of_a_refusal_is_named() {
+        let record = r#"{"key":"a","value":"1"}"#;
+        for (separator, cause) in [
+            ("\r", "CR line ends"),
+            ("\n\u{feff}", "begins with a byte order mark"),
+            ("\0", "UTF-16"),
+        ] {
+            let found = read([record, record].join(separator));
+            assert!(found.last().unwrap().contains(cause), "{found:?}");
+        }
     }
 
     #[test]

@@ -80,6 +80,14 @@ fn parse(text: &str, dir: &Path) -> Result<Accounts, String> {
     let users = file.users.into_iter().map(|(name, table)| {
         let given = table.password(dir).map_err(|why| format!("user {name}: {why}"))?;
         let password = given.as_deref().map(|given| without_line_end(given).to_owned());
+        if password
+            .as_ref()
+            .is_some_and(|password| password.ends_with(char::is_whitespace))
+        {
+            eprintln!(
+                "warning: the password of the user {name} ends with white space, which counts as a part of it"
+            );
+        }
         let with_line_end = given.filter(|given| Some(given) != password.as_ref());
         let mut roles = table.roles;
         roles.extend((name == ROOT).then(|| ROOT.to_owned()));

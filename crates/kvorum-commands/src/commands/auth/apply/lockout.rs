@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use kvorum_cli::text;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 
@@ -35,6 +36,31 @@ pub(super) fn reason_to_keep_grant(is_caller: bool, role: &str, wanted: &[String
 
 /// The user that a client certificate names. The client reports a file that cannot be read.
 pub(super) fn user_of_certificate(file: &Path) -> Option<String> {
-    let pem = std::fs::read(file).ok()?;
-    kvorum_tls::common_name(&CertificateDer::from_pem_slice(&pem).ok()?)
+    let bytes = std::fs::read(file).ok()?;
+    let certificate = match text::decode(bytes.clone()) {
+        Ok(pem) => CertificateDer::from_pem_slice(pem.as_bytes()).ok()?,
+        // The file is DER, or PEM with a comment in another encoding.
+        Err(_) => CertificateDer::from_pem_slice(&bytes).unwrap_or(CertificateDer::from(bytes)),
+    };
+    kvorum_tls::common_name(&certificate)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn caller_is_recognized_however_its_certificate_was_saved() {
+        let mut params = rcgen::CertificateParams::default();
+        params.distinguished_name.push(rcgen::DnType::CommonName, "alice");
+        let certificate = params.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap();
+        let marked = format!("\u{feff}{}", certificate.pem());
+        let utf16: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for bytes in [marked.into_bytes(), utf16, certificate.der().to_vec()] {
+            std::fs::write(&file, bytes).unwrap();
+            assert_eq!(user_of_certificate(file.path()).as_deref(), Some("alice"));
+        }
+    }
 }
