@@ -7,6 +7,7 @@ use kvorum_backup::{Archive, Location, Point};
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
 use kvorum_cli::moment::{self, Moment, format_time};
+use kvorum_cli::scratch::Scratch;
 use kvorum_cli::{escape, progress};
 use kvorum_client::proto::v1::BackupStatus;
 use kvorum_options::MemberOptions;
@@ -409,9 +410,9 @@ fn verify_moments(args: &VerifyArgs, archive: &Archive, options: &MemberOptions)
                 .map_err(lost)?,
         ],
     };
-    let scratch = args.scratch.clone().unwrap_or_else(std::env::temp_dir);
+    let scratch = Scratch::within(&args.scratch.clone().unwrap_or_else(std::env::temp_dir))?;
     for source in sources {
-        let verified = progress::shown(|progress| source.verify(options, &scratch, progress));
+        let verified = progress::shown(|progress| source.verify(options, scratch.path(), progress));
         let (reached, keys, hash) = verified?;
         print_warnings(reached.warning.as_slice());
         let moment = reached.point;
