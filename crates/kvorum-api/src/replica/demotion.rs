@@ -22,7 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const BALANCER_DELAY: Duration = Duration::from_secs(1);
 /// The time that a client gets to notice that its connection is closing. Until then it would resume its streams there.
 const CLIENT_DELAY: Duration = Duration::from_millis(500);
-/// For so long after its seal, and again after its demotion, a site invites kvorum's clients to retry their writes.
+/// For so long after its seal, and again after its demotion, a site invites clients to retry their writes.
 const RETRY_WINDOW: Duration = Duration::from_secs(5);
 
 /// How far a member is with sending its clients away.
@@ -122,9 +122,10 @@ impl ReplicaHandle {
         site.map_or(Role::Standby, |site| site.role)
     }
 
-    /// Whether this site has stopped taking writes, and has yet to send its clients away.
+    /// Whether this site has stopped taking writes, and its clients may not have left yet. A slow write can outlast their dismissal.
     pub(crate) fn is_handing_over(&self) -> bool {
-        self.state().is_following() && *self.demotion().stage.borrow() != Stage::Settled
+        let is_dismissing = || *self.demotion().stage.borrow() != Stage::Settled;
+        self.state().is_following() && (is_dismissing() || self.has_just_switched())
     }
 
     /// Whether a load balancer may be about to send this site's clients to a new primary.

@@ -1,6 +1,7 @@
 //! What a load balancer, and etcd's clients behind it, see of a switchover and a failover.
 
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 use futures_util::StreamExt;
 use futures_util::stream::{iter, pending};
@@ -96,6 +97,7 @@ async fn old_primary_sends_its_clients_away_with_errors_that_they_retry() {
     let mut idle = TcpStream::connect(&old.client).await.unwrap();
     let watching = watch(&old).await.unwrap();
 
+    let began = Instant::now();
     let (refusal, ()) = tokio::join!(first_refusal(&old), succeeds(&new, "promote"));
     assert_eq!(refusal.message(), "there is no connection available");
     answers(&old, "/primary", 503).await;
@@ -105,7 +107,12 @@ async fn old_primary_sends_its_clients_away_with_errors_that_they_retry() {
 
     // From now on it is an ordinary standby, which serves watches and says where writes go.
     watch(&old).await.unwrap();
-    assert_eq!(first_refusal(&old).await.code(), Code::FailedPrecondition);
+    eventually("writes fail for good", PATIENCE, async || {
+        (first_refusal(&old).await.code() == Code::FailedPrecondition).then_some(())
+    })
+    .await;
+    // Writes that were slow, and so outlasted the end of the watches, were still retried.
+    assert!(began.elapsed() > Duration::from_secs(4));
 }
 
 #[tokio::test]
