@@ -10,6 +10,9 @@ use crate::ending::StartError;
 use crate::peers::handshake::own_hello;
 use crate::peers::refusals::{Ground, forbids};
 
+/// What an initial member tells its callers before it begins.
+pub(super) const ASKING: &str = "this member is new, and is asking its peers whether it has run before";
+
 pub(super) fn identity(options: &MemberOptions) -> Result<Identity, StartError> {
     let token = &options.cluster_token;
     let mut initial_members: Vec<u64> = options
@@ -42,7 +45,7 @@ pub(super) fn ask_peers(
         return Ok(());
     }
     // Members that start at once ask each other. This one has no log yet, so it has no objection that they must wait for.
-    context.answer_peers("this member is new, and is asking its peers whether it has run before")?;
+    context.answer_peers(ASKING)?;
 
     let runtime = context.runtime;
     let hello = own_hello(identity, 0, &kvorum_model::MemberRecord::default());

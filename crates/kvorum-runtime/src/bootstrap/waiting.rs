@@ -7,16 +7,15 @@
 mod advice;
 mod inquiry;
 mod lobby;
+mod questions;
 mod rejoin;
 pub(super) mod volume;
 
 use std::time::{Duration, Instant};
 
-use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_node::discovery::{self, Holding};
 use kvorum_node::history::History;
 use kvorum_options::MemberOptions;
-use kvorum_proto::current::SurveyRequest;
 
 use self::inquiry::Inquiry;
 pub(super) use self::lobby::Lobby;
@@ -24,18 +23,17 @@ use self::volume::Volume;
 use super::context::StartContext;
 use super::discovery::Discovery;
 use super::discovery::survey::Survey;
-use super::evidence::{Answer, Backup, Caller, Calling, Evidence, OnDisk, Peer, Wish};
-use super::origin::{self, Obstacle, Origin, Question, Step};
+use super::evidence::{Backup, Caller, Calling, Evidence, OnDisk, Peer};
+use super::initial::ASKING;
+use super::origin::{self, Obstacle, Origin, Step};
 use super::self_join::{self, JoinEndpoint};
-use super::{initial, names, running_cluster, standby};
+use super::{names, standby};
 use crate::directory::identity::Identity;
-use crate::directory::{aside, incarnation, others};
-use crate::ending::{Restart, StartError};
+use crate::directory::{aside, incarnation};
+use crate::ending::StartError;
 use crate::member::Member;
 use crate::member::availability::Availability;
-use crate::member::stored::is_before_first_election;
 use crate::participant::{Participant, Settled};
-use crate::peers::dial::await_names;
 
 /// The pause between two rounds.
 const PAUSE: Duration = Duration::from_millis(250);
@@ -43,10 +41,6 @@ const PAUSE: Duration = Duration::from_millis(250);
 const GRACE: Duration = Duration::from_secs(2);
 /// The pause between two rounds during the [`GRACE`], which most bootstraps pass through.
 const GRACE_PAUSE: Duration = Duration::from_millis(50);
-/// The pause between the questions of an initial member that runs, and has seen no election yet.
-const RUNNING_PAUSE: Duration = Duration::from_secs(1);
-/// How long the backup location may take to answer, and for how long its answer counts.
-const BACKUP_PATIENCE: Duration = Duration::from_secs(5);
 /// Files that have changed must rest this long before a waiting member uses them: somebody may still be copying.
 const REST: Duration = Duration::from_secs(2);
 
@@ -170,7 +164,7 @@ impl<'a> Waiting<'a> {
         let is_initial =
             member.is_voter() && matches!(self.evidence.on_disk, OnDisk::Nothing | OnDisk::Unused);
         if let Some(inquiry) = self.inquiry.filter(|_| is_initial && !self.evidence.is_forced) {
-            context.runtime.spawn(keep_asking(
+            context.runtime.spawn(questions::keep_asking(
                 inquiry,
                 member.handle.clone(),
                 context.restart.clone(),
@@ -238,7 +232,7 @@ impl<'a> Waiting<'a> {
         self.lobby.hold(holding, volume.content(), evidence.has_set_aside);
         if !self.lobby.is_open() {
             let why = match holding {
-                Holding::Nothing => "this member is new, and is asking its peers whether it has run before",
+                Holding::Nothing => ASKING,
                 _ => "this member is starting",
             };
             context.answer_peers_with(why, self.participant.add_to(self.lobby.for_peers()))?;
@@ -251,111 +245,6 @@ impl<'a> Waiting<'a> {
             self.lobby.open(&context.listeners)?;
         }
         Ok(())
-    }
-
-    fn ask(
-        &mut self,
-        question: Question,
-        volume: &Volume<'_>,
-        context: &mut StartContext<'_>,
-    ) -> Result<(), StartError> {
-        let options = volume.options;
-        match (question, &mut self.survey) {
-            (Question::Peers, Some(survey)) => {
-                let mut own = self.lobby.standing();
-                own.replaces = volume.replaces()?;
-                own.has_met_other = volume.evidence()?.has_met_other();
-                let request = SurveyRequest {
-                    member_id: volume.member(),
-                    is_forced: self.lobby.is_forced_here(),
-                };
-                self.evidence.standings = Some(context.unless_stopped(survey.ask(request, own))?);
-            }
-            (Question::Peers, None) => {
-                self.evidence.peers = Some(self.inquire(volume, context)?);
-                self.evidence.is_grace_over = self.grace_since.elapsed() >= GRACE;
-            }
-            (Question::Backup, _) => self.evidence.backup = self.look_at_backup(options, context)?,
-            (Question::Source, _) => self.evidence.source = Some(standby::ask_source(options, context)?),
-            (Question::Callers, _) => {
-                if self.evidence.wish == Wish::Standby && !self.lobby.is_open() {
-                    // The copy comes next, and may take long.
-                    context.close_client_ports();
-                }
-                self.evidence.calling = running_cluster::listen(options, context)?;
-                self.evidence.peers = None;
-            }
-        }
-        Ok(())
-    }
-
-    fn inquire(&mut self, volume: &Volume<'_>, context: &StartContext<'_>) -> Result<Vec<Peer>, StartError> {
-        let options = volume.options;
-        let has_data = matches!(self.evidence.on_disk, OnDisk::Member(_) | OnDisk::Damaged(_));
-        let identity = match &volume.identity {
-            _ if self.evidence.wish == Wish::Join && !has_data => {
-                context.unless_stopped(await_names(&others(options)))?;
-                None
-            }
-            Some(identity) => Some(identity.clone()),
-            None => Some(Identity {
-                incarnation: self.incarnation,
-                ..initial::identity(options)?
-            }),
-        };
-        let caller = match &self.evidence.calling {
-            Calling::Member(caller) | Calling::Refusing(caller, _) => Some(caller),
-            Calling::Unknown | Calling::Nobody => None,
-        };
-        let inquiry = self
-            .inquiry
-            .insert(Inquiry::new(options, &context.calls, identity.as_ref(), caller));
-        inquiry.is_forced = self.evidence.is_forced && self.lobby.is_forced_here();
-        if matches!(self.evidence.on_disk, OnDisk::Member(_)) {
-            return context.unless_stopped(inquiry.ask_briefly());
-        }
-
-        let mut peers = context.unless_stopped(inquiry.ask_all())?;
-        for peer in peers.iter_mut().filter(|peer| peer.answer == Answer::Silent) {
-            if let Some(earlier) = self.witnesses.iter().find(|earlier| earlier.name == peer.name) {
-                peer.answer = earlier.answer;
-            }
-        }
-        self.witnesses = peers
-            .iter()
-            .filter(|peer| peer.outlasts_silence())
-            .cloned()
-            .collect();
-        Ok(peers)
-    }
-
-    /// A location that cannot be reached changes nothing: it is no evidence, and it does not take earlier evidence back.
-    fn look_at_backup(
-        &mut self,
-        options: &MemberOptions,
-        context: &StartContext<'_>,
-    ) -> Result<Backup, StartError> {
-        let earlier = match self.backup {
-            Some((backup, at)) if at.elapsed() < BACKUP_PATIENCE => return Ok(backup),
-            Some((backup, _)) => backup,
-            None => Backup::NotFound,
-        };
-        let Some(backup) = crate::backup::configure(options)? else {
-            return Ok(Backup::NotFound);
-        };
-        // The runtime would wait for a blocking task when it ends, so a location that hangs gets a thread of its own.
-        let (sender, answer) = tokio::sync::oneshot::channel();
-        let asking = std::thread::Builder::new().name("backup-owner".into());
-        asking
-            .spawn(move || drop(sender.send(backup.location.owner())))
-            .map_err(StartError::other)?;
-        let found =
-            match context.unless_stopped(async { tokio::time::timeout(BACKUP_PATIENCE, answer).await })? {
-                Ok(Ok(Ok(owner))) => owner.map_or(Backup::NotFound, Backup::Of),
-                _ => earlier,
-            };
-        self.backup = Some((found, Instant::now()));
-        Ok(found)
     }
 
     fn take(
@@ -491,23 +380,6 @@ impl<'a> Waiting<'a> {
 fn pause(length: Duration, context: &StartContext<'_>) -> Result<Round, StartError> {
     context.unless_stopped(async { tokio::time::sleep(length).await })?;
     Ok(Round::Repeat)
-}
-
-/// Sends a running initial member back to waiting if a peer objects before the first election. That peer was down at the start.
-async fn keep_asking(inquiry: Inquiry, replica: ReplicaHandle, restart: Restart) {
-    let is_unused = || is_before_first_election(&replica.status());
-    loop {
-        tokio::time::sleep(RUNNING_PAUSE).await;
-        if !is_unused() {
-            return;
-        }
-        if let Some(peer) = origin::objector(&inquiry.ask_all().await).filter(|_| is_unused()) {
-            return restart.request(&format!(
-                "this member is empty, and {} shows that a cluster exists",
-                peer.name
-            ));
-        }
-    }
 }
 
 /// Waits until the member's files no longer change.

@@ -6,6 +6,7 @@ use kvorum_options::MemberOptions;
 use super::volume::Volume;
 use crate::bootstrap::discovery::{self, survey::Survey};
 use crate::bootstrap::evidence::{Answer, Evidence, Peer};
+use crate::bootstrap::initial::ASKING;
 use crate::bootstrap::origin::{Obstacle, Refusal};
 use crate::directory::{aside, refuse_any_content};
 use crate::ending::StartError;
@@ -38,7 +39,7 @@ pub(super) fn advice(
             "this member is empty, but {} holds the backup of cluster {uuid:032x}; {RECOVER_OR_FORCE}, or set another backup-to",
             options.backup.to
         ),
-        Obstacle::Grace => "this member is new, and is asking its peers whether it has run before".to_owned(),
+        Obstacle::Grace => ASKING.to_owned(),
         Obstacle::NotExpected => StartError::Refused(refusals(evidence)).to_string(),
         Obstacle::NotAdmitted(caller, why) => format!(
             "this member lost its data, and the cluster of {} does not admit it: {why}; it joins after `kvorum member replace {}`",
@@ -103,7 +104,7 @@ fn about_peer(peer: &Peer, options: &MemberOptions) -> String {
         ),
         Answer::SetAside => set_aside_at(name),
         _ => format!(
-            "this member is empty, but {name} has the data of a cluster, and does not serve yet; {RECOVER_OR_FORCE}"
+            "this member is empty, but {name} has the data of a cluster, and does not serve; {RECOVER_OR_FORCE}"
         ),
     }
 }
