@@ -199,6 +199,8 @@ async fn every_flag_and_command_in_a_message_exists() {
         .iter()
         .map(|(words, help)| (format!("help of {words:?}"), help.clone()));
     let mut messages: Vec<(String, String)> = helps.collect();
+    // Its flags are those of git.
+    files.retain(|file| !file.ends_with("folder/git.rs"));
     for file in files {
         let found = literals(&std::fs::read_to_string(&file).unwrap());
         messages.extend(found.into_iter().map(|text| (file.display().to_string(), text)));
