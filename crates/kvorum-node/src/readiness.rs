@@ -5,7 +5,7 @@
 //! callers saw. A leader's read index covers all of it: once that is applied, the replica answers everything.
 //!
 //! Without a leader only one case is clear: nothing behind the commit mark of the log could change the state. That is then
-//! all that this member ever had, and is enough for local reads.
+//! all that this member ever had, and is enough for local reads, unless the log ends before the entry that has added the member.
 //!
 //! A new cluster is ready when it has its name. Its feature level and its settings are then in place for the first request.
 //!
@@ -47,9 +47,11 @@ impl CatchUp {
     pub(crate) fn new(raft: &Raft) -> CatchUp {
         // An initial member begins with one entry, of which nobody has seen anything.
         let is_whole = raft.in_doubt() == 0 || raft.last().index == 1;
+        // A new member replays the log from its beginning, where the store has no keys and no users.
+        let has_joined = raft.latest_configuration().contains(raft.id());
         CatchUp {
             readiness: Readiness::CatchingUp,
-            whole_at: is_whole.then(|| raft.commit()),
+            whole_at: (is_whole && has_joined).then(|| raft.commit()),
             begun_at: raft.commit(),
             asked: None,
             confirmed: None,

@@ -313,3 +313,29 @@ fn a_leader_whose_log_is_blocked_by_a_full_disk_refuses_all_writes() {
     alone.step(Input::Persisted(first));
     assert!(persisted(&propose(&mut alone, 3)).is_some());
 }
+
+#[test]
+fn new_member_without_a_leader_serves_no_reads_from_its_empty_store() {
+    for (entries, expected) in [
+        (vec![], Readiness::CatchingUp),
+        (vec![founders_entry([2, 3, 4])], Readiness::CatchingUp),
+        (vec![founders_entry([1, 2, 3])], Readiness::LocalOnly),
+    ] {
+        let mut restored = Restored {
+            entries,
+            ..Restored::default()
+        };
+        restored.hard_state.term = 1;
+        let options = options(MemberRecord {
+            id: 1,
+            ..MemberRecord::default()
+        });
+        let raft = Raft::new(options.raft.clone(), restored, 0).unwrap();
+        let mut node = Node::new(options, raft, ApplyReport::default(), Arc::default(), 0, 0);
+        for tick in 1..600 {
+            node.step(tick * 100_000, Input::Tick, &mut Vec::new());
+        }
+        assert!(node.is_stranded());
+        assert_eq!(node.readiness(), expected);
+    }
+}
