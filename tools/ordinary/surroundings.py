@@ -52,6 +52,8 @@ class Surroundings:
     timeout_s: int = 30
     # If so, `doctor` has findings for a good reason.
     lacks_members: bool = False
+    # Findings that are right here, although an older release lacks them.
+    intended_findings: tuple[str, ...] = ()
 
 
 def insist(member: str, method: str, request: Json) -> Json:
@@ -164,7 +166,8 @@ def all_surroundings(program: Path, directory: Path, seed: int) -> Iterator[Surr
     primary.flags = ("--force-new-cluster",)
     primary.start(order[0])
     insist(direct.member, "kv/put", {"key": encode("recovered")})
-    # Clients still have the endpoints of the lost members, for which `doctor` waits until its timeout.
-    yield replace(direct, name="with a standby, after a quorum loss", timeout_s=10, lacks_members=True)
+    # Clients still have the endpoints of the lost members. `doctor` reports those, after its whole timeout.
+    recovered = replace(direct, name="with a standby, after a quorum loss", lacks_members=True)
+    yield replace(recovered, timeout_s=10, intended_findings=("no-answer",))
     primary.kill_all()
     standby.kill_all()
