@@ -23,12 +23,13 @@ use self::volume::Volume;
 use super::context::StartContext;
 use super::discovery::Discovery;
 use super::discovery::survey::Survey;
-use super::evidence::{Backup, Caller, Calling, Evidence, OnDisk, Peer};
+use super::evidence::{Backup, Caller, Calling, Evidence, OnDisk, Peer, Wish};
 use super::initial::ASKING;
 use super::origin::{self, Obstacle, Origin, Step};
 use super::self_join::{self, JoinEndpoint};
 use super::{names, standby};
 use crate::directory::identity::Identity;
+use crate::directory::placement::refuse_nested_cluster;
 use crate::directory::{aside, incarnation};
 use crate::ending::StartError;
 use crate::member::Member;
@@ -114,6 +115,10 @@ impl<'a> Waiting<'a> {
         context: &mut StartContext<'_>,
         report: Report<'_>,
     ) -> Result<bool, StartError> {
+        if self.evidence.wish == Wish::Found && !options.data_dir.join("identity").exists() {
+            // Opening would create the directory, which must not appear inside that of another member.
+            refuse_nested_cluster(&options.data_dir).map_err(|why| StartError::directory(options, why))?;
+        }
         let opened_with = options.clone();
         let mut volume = Volume::open(&opened_with)?;
         volume.is_damaged = self.damage.is_some();
