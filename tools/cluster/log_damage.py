@@ -1,4 +1,4 @@
-"""Damages the Raft log of a member that does not run."""
+"""Damages the Raft log of a member."""
 
 import mmap
 from pathlib import Path
