@@ -17,5 +17,6 @@ pub mod export;
 pub mod folder;
 pub mod import;
 pub mod record;
+pub mod rehearsal;
 
 type Running<T = ()> = std::pin::Pin<Box<dyn Future<Output = Result<T, kvorum_cli::failure::Failure>>>>;

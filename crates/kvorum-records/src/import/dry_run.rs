@@ -13,6 +13,7 @@ use kvorum_client::{Client, ErrorKind, Op, Txn};
 use kvorum_model::{Command, CommandLimits, PutRequest};
 
 use super::input::Place;
+use crate::rehearsal::Rehearsal;
 
 /// A dry run often has no cluster, so it waits only briefly for one, unless --timeout is given.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -124,18 +125,12 @@ async fn connect(args: &ClientArgs) -> Result<Result<Cluster, String>, Failure> 
     Ok(Ok(Cluster { client, writable }))
 }
 
-/// A server checks both branches of a transaction, and without a condition it never takes the second one.
 async fn ask(client: &Client, sample: &Sample) -> Result<(), Failure> {
-    match client
-        .commit(Txn::new().otherwise(Op::put(&sample.key, &sample.value)))
-        .await
-    {
-        Ok(_) => Ok(()),
+    let rehearsal = Rehearsal::of(Txn::new().then(Op::put(&sample.key, &sample.value)));
+    match rehearsal.check_request(client).await {
+        Ok(()) => Ok(rehearsal.check_room(client).await?),
         Err(error) if matches!(error.kind(), ErrorKind::Invalid | ErrorKind::TooLarge) => {
             Err(Failure::from(error).with_code(Code::Usage))
-        }
-        Err(kvorum_client::Error::Unknown { message }) => {
-            Err(kvorum_client::Error::Unavailable { message }.into())
         }
         Err(error) => Err(error.into()),
     }

@@ -1,14 +1,13 @@
 //! Writes a plan. Each key is written only if it is still as the plan has read it.
 //!
-//! A dry run takes the same steps with transactions that cannot succeed, so the cluster itself says what it would refuse.
+//! A dry run takes the same steps, with a [`Rehearsal`] in place of each transaction.
 
 use kvorum_cli::escape;
 use kvorum_cli::failure::Failure;
-use kvorum_client::proto::etcd::Compare;
-use kvorum_client::proto::etcd::compare::{CompareResult, CompareTarget, TargetUnion};
-use kvorum_client::{Client, Condition, Error, Op, Txn};
+use kvorum_client::{Client, Condition, ErrorKind, Op, Txn};
 use kvorum_model::limits::TXN_OPS_MAX;
 use kvorum_records::folder::Change;
+use kvorum_records::rehearsal::Rehearsal;
 
 use crate::inspect::words::{count, size};
 use crate::one_transaction::{self, RAISE_LIMITS};
@@ -81,10 +80,7 @@ impl PlanWriter {
         if self.is_dry_run {
             return self.rehearse(batch).await;
         }
-        let txn = batch.iter().fold(Txn::new(), |txn, change| {
-            txn.when(condition(change)).then(operation(change))
-        });
-        let revision = match one_transaction::commit(&self.client, txn).await? {
+        let revision = match one_transaction::commit(&self.client, transaction(batch)).await? {
             Some(committed) if committed.succeeded => committed.revision,
             Some(_) => {
                 let failure =
@@ -116,39 +112,23 @@ impl PlanWriter {
         }
     }
 
-    /// Sends a transaction with the keys and sizes of the batch, which changes nothing. A member checks limits, permissions
-    /// and space before the conditions.
     async fn rehearse(&self, batch: &[&Change]) -> Result<Attempt, Failure> {
-        let mut txn = Txn::new();
-        for (index, change) in batch.iter().enumerate() {
-            txn = txn.when(if index == 0 {
-                impossible(change)
-            } else {
-                condition(change)
-            });
-            // The transaction reaches the log and the backup, where values that were never applied do not belong.
-            txn = txn.then(match &change.after {
-                Some(value) => Op::put(&change.key, vec![0_u8; value.len()]),
-                None => Op::delete(&change.key),
-            });
+        let rehearsal = Rehearsal::of(transaction(batch));
+        match rehearsal.check_request(&self.client).await {
+            Err(error) if error.kind() == ErrorKind::TooLarge => return Ok(Attempt::TooLarge),
+            outcome => outcome?,
         }
-        match one_transaction::commit(&self.client, txn).await {
-            Ok(Some(_)) => Ok(Attempt::Accepted),
-            Ok(None) => Ok(Attempt::TooLarge),
-            Err(Error::Unknown { message }) => Err(Error::Unavailable { message }.into()),
-            Err(error) => Err(error.into()),
+        // The room is an estimate, so a real run leaves that decision to the member.
+        if self.is_dry_run {
+            rehearsal.check_room(&self.client).await?;
         }
+        Ok(Attempt::Accepted)
     }
 }
 
-/// A condition that never holds: no revision is negative.
-fn impossible(change: &Change) -> Condition {
-    Condition::from(Compare {
-        key: change.key.clone(),
-        target: CompareTarget::Mod.into(),
-        result: CompareResult::Less.into(),
-        target_union: Some(TargetUnion::ModRevision(0)),
-        ..Compare::default()
+fn transaction(batch: &[&Change]) -> Txn {
+    batch.iter().fold(Txn::new(), |txn, change| {
+        txn.when(condition(change)).then(operation(change))
     })
 }
 

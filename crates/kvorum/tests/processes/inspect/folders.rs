@@ -5,6 +5,7 @@ use std::fs;
 use std::process::Stdio;
 
 use fastrand::Rng;
+use kvorum_client::proto::etcd::{AlarmMember, AlarmType};
 use kvorum_client::{Op, Txn};
 use tempfile::TempDir;
 use tokio::io::AsyncReadExt;
@@ -22,6 +23,34 @@ async fn folders_are_applied_and_exported() {
         export_then_apply_changes_nothing(&shell, seed).await;
         concurrent_update_is_not_lost(&shell, seed).await;
     }
+}
+
+#[tokio::test]
+async fn dry_runs_find_a_lack_of_room_and_raise_no_alarm() {
+    let shell = Shell::start(&["--quota-bytes=1000000", "--quota-alarm-stays=true"]).await;
+    let value = "v".repeat(1_200_000);
+    let (small, large) = (folder_with(["port"], "1"), folder_with(["port"], &value));
+    let records = shell.cluster.dir.path().join("records");
+    fs::write(&records, format!(r#"{{"key": "a/port", "value": "{value}"}}"#)).unwrap();
+    let revision = shell.fill(["a/port"], "0").await;
+
+    for line in [
+        apply(&large, "--prefix a/ --dry-run"),
+        format!("kvorum import '{}' --dry-run --timeout 30s", records.display()),
+    ] {
+        shell.try_run(&line).await.failed(1, &["space exceeded"]);
+    }
+    let fitting = apply(&small, "--prefix a/ --dry-run");
+    shell.run(&fitting).await;
+    assert!(shell.client.alarms().await.unwrap().alarms.is_empty());
+    assert_eq!(shell.fill(["other"], "0").await, revision + 1);
+
+    let alarm = AlarmMember {
+        member_id: shell.client.etcd_status().await.unwrap().leader,
+        alarm: AlarmType::Nospace.into(),
+    };
+    shell.client.raise_alarm(alarm).await.unwrap();
+    shell.try_run(&fitting).await.failed(1, &["space exceeded"]);
 }
 
 fn folder_with(names: impl IntoIterator<Item = impl AsRef<str>>, content: &str) -> TempDir {
