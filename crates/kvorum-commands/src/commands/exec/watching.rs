@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
+use std::ffi::OsStr;
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -48,9 +49,8 @@ async fn supervise(args: &ExecArgs, mut newest: watch::Receiver<Variables>) -> R
     let mut variables = newest.borrow_and_update().clone();
     let mut job = supervisor.start(program(&args.command, &variables)).await?;
     loop {
-        let ended = supervisor
-            .wait(job, restart_due(args, &variables, &mut newest))
-            .await?;
+        let due = restart_due(&args.command[0], args.jitter, &variables, &mut newest);
+        let ended = supervisor.wait(job, due).await?;
         if ended.stopped_for.is_none() || ended.is_interrupted {
             return child::passed_on(ended.status);
         }
@@ -71,14 +71,19 @@ async fn supervise(args: &ExecArgs, mut newest: watch::Receiver<Variables>) -> R
 }
 
 /// Waits for variables that differ from the `running` ones, and still differ after the random delay.
-async fn restart_due(args: &ExecArgs, running: &Variables, newest: &mut watch::Receiver<Variables>) {
-    let name = args.command[0].display();
+async fn restart_due(
+    program: &OsStr,
+    jitter: Option<Duration>,
+    running: &Variables,
+    newest: &mut watch::Receiver<Variables>,
+) {
+    let name = program.display();
     loop {
         newest.changed().await.expect("`follow` never ends");
         if *newest.borrow() == *running {
             continue;
         }
-        let Some(jitter) = args.jitter else {
+        let Some(jitter) = jitter else {
             eprintln!("the keys have changed; restarting {name}");
             return;
         };
@@ -155,4 +160,38 @@ async fn read_after_change(
         update?;
     }
     read(client, &mapping.prefixes).await
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use futures_util::FutureExt;
+    use tokio::time::timeout;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn reverted_change_cancels_only_its_own_delayed_restart() {
+        const JITTER: Duration = Duration::from_secs(60);
+        // A delay of zero would leave no time for the revert.
+        fastrand::seed(1);
+        let port = |value: &'static str| Variables::from([("PORT".to_owned(), value.into())]);
+        let running = port("1");
+        let (sender, mut newest) = watch::channel(running.clone());
+        let mut due = pin!(restart_due(
+            OsStr::new("server"),
+            Some(JITTER),
+            &running,
+            &mut newest
+        ));
+
+        sender.send_replace(port("2"));
+        assert!(due.as_mut().now_or_never().is_none(), "the restart is delayed");
+        sender.send_replace(port("1"));
+        assert!(timeout(2 * JITTER, &mut due).await.is_err(), "it is cancelled");
+
+        sender.send_replace(port("3"));
+        assert!(timeout(2 * JITTER, due).await.is_ok(), "the next change counts");
+    }
 }
