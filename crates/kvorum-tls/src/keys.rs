@@ -111,7 +111,9 @@ pub fn public_key(setting: &'static str, path: &Path) -> Result<PublicKey, Strin
     let der = match is_der(&bytes) {
         true => bytes,
         false => {
-            let mut parts = Pem::iter_from_buffer(&bytes).map_while(Result::ok);
+            // Unlike the parser of the other files, this one does not know CR as a line end.
+            let text = String::from_utf8_lossy(&bytes).replace('\r', "\n");
+            let mut parts = Pem::iter_from_buffer(text.as_bytes()).map_while(Result::ok);
             let part = parts.find(is_public).ok_or_else(|| {
                 file.complaint(
                     "has no public key (`-----BEGIN PUBLIC KEY-----`); `openssl pkey -in PRIVATE_KEY -pubout` prints it",

@@ -27,6 +27,7 @@ fn keys_are_read_as_people_save_them() {
     for form in [
         public.clone().into_bytes(),
         public.replace('\n', "\r\n").into_bytes(),
+        public.replace('\n', "\r").into_bytes(),
         with_mark(&public),
         as_utf16(&public),
         format!("of alice\n{private}{public}").into_bytes(),
