@@ -24,7 +24,7 @@ use crate::error::READING_SEGMENT;
 use crate::format::{Defect, FORMAT_VERSION, FrameHeader, Head, PAGE_BYTES, Record, SegmentHeader};
 use crate::frames::{Frame, FrameReader, Slot, head_of};
 use crate::replay::{Collected, Replay};
-use crate::segments::{SegmentFile, segment_name, segment_number};
+use crate::segments::{SegmentFile, segment_name, segment_number, spare_number};
 use crate::state::LogState;
 use crate::types::RecoveryReport;
 
@@ -49,6 +49,8 @@ pub struct Found<F> {
     pub superseded: Vec<Arc<SegmentFile<F>>>,
     /// A number higher than that of any segment file.
     pub next_number: u64,
+    /// See [`check_length`].
+    pub may_be_cut: bool,
     pub report: RecoveryReport,
 }
 
@@ -103,6 +105,7 @@ pub fn recover<D: Disk>(
     }
     let candidate = &candidates[&last];
     let (tail, valid_to) = replay_last(&mut replay, candidate, proved_to, &mut report)?;
+    let may_be_cut = check_length(candidate, valid_to, files)?;
     let first = tail.offset == PAGE_BYTES;
     let seed = candidate.segment.checksum_seed;
     let corrupt = |why: String| candidate.segment.corrupt(tail.offset, &why);
@@ -144,6 +147,7 @@ pub fn recover<D: Disk>(
         unused: unnumbered(unused),
         superseded: unnumbered(superseded),
         next_number: candidates.keys().next_back().map_or(1, |number| number + 1),
+        may_be_cut,
         report,
     })
 }
@@ -239,6 +243,41 @@ pub fn check_unused<F: DiskFile>(
         }
     }
     Ok(proved_to)
+}
+
+/// Fails if the last segment, whose frames end at `valid_to`, was cut short, as by an interrupted copy. Returns whether that is
+/// possible, but not certain.
+///
+/// A segment is preallocated, so no crash shortens it. A recovery without a spare does, exactly at `valid_to`, and then claims
+/// one file. If it is interrupted, that is what the next recovery finds.
+pub fn check_length<F: DiskFile>(
+    last: &Candidate<F>,
+    valid_to: u64,
+    files: &[ListedFile],
+) -> Result<bool, WalError> {
+    let header = &last.segment.header;
+    if last.size >= header.bytes {
+        return Ok(false);
+    }
+    let shows_its_end = last.size >= valid_to + PAGE_BYTES
+        && matches!(
+            FrameReader::new(&last.segment, last.size).slot(valid_to)?,
+            Slot::Nothing
+        );
+    if shows_its_end {
+        return Ok(false);
+    }
+    let is_spare = |file: &&ListedFile| {
+        spare_number(&file.name).is_some() || segment_number(&file.name) > Some(header.number)
+    };
+    if last.size == valid_to && files.iter().filter(is_spare).count() < 2 {
+        return Ok(true);
+    }
+    let why = format!(
+        "the file has only {} of its {} bytes, as after an interrupted copy",
+        last.size, header.bytes
+    );
+    Err(last.segment.corrupt(valid_to, &why))
 }
 
 /// The segments to replay, oldest first, each with its end; the last one's is open.

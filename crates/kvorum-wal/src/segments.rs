@@ -78,7 +78,8 @@ fn spare_name(number: u64) -> String {
     format!("spare-{number:08x}")
 }
 
-fn spare_number(name: &str) -> Option<u64> {
+/// The number in the name of a spare.
+pub fn spare_number(name: &str) -> Option<u64> {
     u64::from_str_radix(name.strip_prefix("spare-")?, 16).ok()
 }
 
@@ -135,10 +136,19 @@ impl Spares {
                     recycled: false,
                 });
             } else {
-                disk.remove(&path)
-                    .map_err(|e| WalError::io("removing", &path, &e))?;
+                self.give_back(disk, &[(path, false)], 0)?;
             }
         }
+        Ok(())
+    }
+
+    /// Forgets the spares that somebody has deleted, which is tempting on a full disk.
+    pub fn forget_deleted<D: Disk>(&mut self, disk: &D) -> Result<(), WalError> {
+        let files = disk
+            .list(&self.dir)
+            .map_err(|e| WalError::io("reading", &self.dir, &e))?;
+        self.spares
+            .retain(|spare| files.iter().any(|file| spare.path.ends_with(&file.name)));
         Ok(())
     }
 
@@ -222,6 +232,7 @@ impl Spares {
 
     /// Removes one spare, durably, because a file system may not reuse its blocks before that.
     pub fn release<D: Disk>(&mut self, disk: &D) -> Result<(), WalError> {
+        self.forget_deleted(disk)?;
         let Some(Spare { path, .. }) = self.spares.pop() else {
             return Ok(());
         };

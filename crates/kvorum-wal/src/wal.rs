@@ -44,6 +44,7 @@ pub struct Wal<D: Disk> {
     batch: Batch,
     next_number: u64,
     next_batch: u64,
+    may_be_cut: bool,
     space: Space,
     failed: Option<WalError>,
     stats: Stats,
@@ -98,6 +99,7 @@ impl<D: Disk> Wal<D> {
             batch: Batch::default(),
             next_number: 2,
             next_batch: 1,
+            may_be_cut: false,
             space: Space::Healthy,
             failed: None,
             stats: Stats::default(),
@@ -180,6 +182,7 @@ impl<D: Disk> Wal<D> {
             batch: Batch::default(),
             next_number: found.next_number + 1,
             next_batch: batch + 1,
+            may_be_cut: found.may_be_cut,
             space: Space::Healthy,
             failed: None,
             stats: Stats::default(),
@@ -241,6 +244,11 @@ impl<D: Disk> Wal<D> {
         Ok(appended)
     }
 
+    /// Whether [`Wal::open`] found a short last segment that either an interrupted copy or an interrupted recovery has left.
+    pub fn may_be_cut(&self) -> bool {
+        self.may_be_cut
+    }
+
     /// A handle for reading entries, on any thread.
     pub fn reader(&self) -> WalReader<D> {
         WalReader {
@@ -264,8 +272,9 @@ impl<D: Disk> Wal<D> {
         self.check_base(&to)?;
         self.state.clone().purge(&to).map_err(WalError::Invalid)?;
         let payload_bytes = base_record_bytes(&to);
+        let reserved = self.reserve(&[(1, payload_bytes)], false);
         let can_write = self.ready() > 0 || frame_span(payload_bytes) <= self.unused_bytes();
-        match self.reserve(&[(1, payload_bytes)], false) {
+        match reserved {
             Err(WalError::NoSpace { .. }) if can_write && self.purge_frees(to.index) => {}
             Err(WalError::NoSpace { .. }) => return Ok(()),
             result => result.map_err(|e| self.latch(e))?,
@@ -533,6 +542,9 @@ impl<D: Disk> Wal<D> {
                 takes_kept_end |= offset + self.kept_end_bytes(*payload_bytes) > end;
             }
         }
+        if rotations > 0 {
+            self.spares.forget_deleted(&self.disk)?;
+        }
         while (rotations > 0 || takes_kept_end) && self.ready() <= rotations {
             self.claim_spare()?;
         }
@@ -582,6 +594,9 @@ impl<D: Disk> Wal<D> {
     fn claim_ahead(&mut self) -> Result<(), WalError> {
         if self.space == Space::Exhausted {
             return Ok(());
+        }
+        if self.prepared.is_none() {
+            self.spares.forget_deleted(&self.disk)?;
         }
         // The vote's space first, it is small; then the next segment, and the spares.
         let mut claim = || {

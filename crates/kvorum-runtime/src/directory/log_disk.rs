@@ -114,6 +114,7 @@ impl Disk for LogDisk {
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<ListedFile>> {
+        self.check_claim()?;
         RealDisk.list(dir)
     }
 

@@ -21,6 +21,11 @@ pub(crate) fn recover(
     machine_options: kvorum_mvcc::Options,
 ) -> Result<(Replica<LogDisk, LsmStore>, Option<String>), StartError> {
     let (wal, recovered) = directory.open_or_repair_log(store_options, &machine_options)?;
+    if wal.may_be_cut() {
+        tracing::warn!(
+            "the log's last file is shorter than it was; that is harmless after a start that failed on a full disk, but if this directory is a copy, it may lack acknowledged writes: stop the member, and copy it again"
+        );
+    }
     if recovered.report.torn_tail.is_some() {
         tracing::info!("truncated an incomplete, unacknowledged write at the end of the log");
     }

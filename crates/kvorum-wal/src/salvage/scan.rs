@@ -12,7 +12,7 @@ use crate::WalError;
 use crate::disk::{Disk, DiskFile, ListedFile, read_full_at};
 use crate::format::{FRAME_HEADER_BYTES, FrameHeader, PAGE_BYTES, SegmentHeader};
 use crate::frames::{FrameReader, Slot};
-use crate::recovery::{Candidate, First, check_unused, examine};
+use crate::recovery::{Candidate, First, check_length, check_unused, examine};
 use crate::segments::{SegmentFile, segment_number};
 
 pub struct Scanned<F> {
@@ -68,7 +68,11 @@ pub fn scan<D: Disk>(
     // `read_frames` skips read errors, so what follows the last valid frame is read again, strictly.
     let mut reader = FrameReader::new(&last.segment, last.size);
     let is_skipped = matches!(reader.slot(valid_to)?, Slot::Valid(_));
-    if is_skipped || valid_to < proved_to || reader.search(valid_to)?.is_some() {
+    if is_skipped
+        || valid_to < proved_to
+        || reader.search(valid_to)?.is_some()
+        || check_length(last, valid_to, files).is_err()
+    {
         return Err(end_is_lost());
     }
     Ok(Scanned {

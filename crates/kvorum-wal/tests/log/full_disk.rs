@@ -2,7 +2,7 @@
 
 use crate::common::{IDENTITY, create, dir, entries, open, vote};
 use bytes::Bytes;
-use kvorum_wal::{Base, Disk, Options, SimDisk, Space, Wal, WalError, Write};
+use kvorum_wal::{Base, Disk, DiskFile, Options, SimDisk, Space, Wal, WalError, Write};
 
 /// Fills a log on a disk of limited size until appending is refused; returns the last index.
 fn fill(wal: &mut Wal<SimDisk>, mut last: u64) -> u64 {
@@ -213,4 +213,52 @@ fn a_log_without_a_spare_keeps_room_for_its_next_start() {
         assert_eq!(recovered.last_index, last);
         wal = reopened;
     }
+}
+
+fn delete_spares(disk: &SimDisk) {
+    for file in disk.list(dir()).unwrap() {
+        if file.name.starts_with("spare") {
+            disk.remove(&dir().join(file.name)).unwrap();
+        }
+    }
+}
+
+#[test]
+fn deleted_spares_are_claimed_again() {
+    let disk = SimDisk::new(1);
+    let mut wal = create(&disk);
+    for index in 1..=30 {
+        delete_spares(&disk);
+        wal.append(&[entries(index, index, 1, 3000)]).unwrap();
+    }
+    delete_spares(&disk);
+    wal.release_needed_spare().unwrap();
+    drop(wal);
+    assert_eq!(open(&disk).unwrap().1.last_index, 30);
+}
+
+#[test]
+fn an_interrupted_copy_does_not_pass_for_a_whole_log() {
+    let cut = |bytes: u64, has_spares: bool| {
+        let disk = SimDisk::new(1);
+        let mut wal = create(&disk);
+        // The frames begin at pages 2 and 4.
+        wal.append(&[entries(1, 1, 1, 5000)]).unwrap();
+        wal.append(&[entries(2, 2, 1, 5000)]).unwrap();
+        drop(wal);
+        let segment = disk.open(&dir().join("0000000000000001.log")).unwrap();
+        segment.set_size(bytes).unwrap();
+        if !has_spares {
+            delete_spares(&disk);
+        }
+        disk
+    };
+    for (bytes, has_spares) in [(4 * 4096, true), (4 * 4096 + 10, false), (5 * 4096, false)] {
+        let disk = cut(bytes, has_spares);
+        assert!(matches!(open(&disk), Err(WalError::Corrupt { .. })), "{bytes}");
+        assert!(kvorum_wal::salvage(&disk, dir(), &Options::small(), IDENTITY, &Base::default()).is_err());
+    }
+    assert!(open(&cut(4 * 4096, false)).unwrap().0.may_be_cut());
+    let (wal, recovered) = open(&cut(7 * 4096, true)).unwrap();
+    assert_eq!((wal.may_be_cut(), recovered.last_index), (false, 2));
 }
