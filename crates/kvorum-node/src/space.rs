@@ -37,7 +37,7 @@ pub enum Part {
     Log,
     /// Flushes of the store.
     Store,
-    /// Writes into preallocated log segments. They can run out of space only on a copy-on-write file system.
+    /// Writes into preallocated log segments. They wait when those are used up, or if a copy-on-write file system is full.
     Claimed,
     /// The store can still write, but only into its reserve.
     Reserve,
@@ -79,11 +79,9 @@ impl FullParts {
         self.first().is_some()
     }
 
-    /// Whether log and store get the space that they ask for, if only from the reserve.
+    /// Whether log and store can write, if only into spare segments and the reserve.
     pub fn is_writable(self) -> bool {
-        [Part::Store, Part::Log, Part::Claimed]
-            .into_iter()
-            .all(|part| !self.contains(part))
+        !self.contains(Part::Store) && !self.contains(Part::Claimed)
     }
 }
 

@@ -183,6 +183,9 @@ impl Process {
     pub(crate) fn report_full_parts(&mut self, env: &mut Env) {
         let Some(space) = &mut self.space else { return };
         space.disks.report(Part::Log, self.log_exhausted);
+        space
+            .disks
+            .report(Part::Claimed, self.log_exhausted && !self.log_taken.is_empty());
         let full = space.disks.full_parts();
         self.replica.node.note_writable(full.is_writable());
         if std::mem::replace(&mut space.is_full, full.any()) != full.any() {

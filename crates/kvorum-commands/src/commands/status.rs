@@ -389,7 +389,7 @@ pub fn diagnosis(answers: &[Answer]) -> Option<String> {
             .filter(|_| answered.len() == 1);
     }
     // Such a member is cut off, too, but starting other members does not help it.
-    if let Some(conflict) = reported(Condition::OtherHistory) {
+    if let Some(conflict) = reported(Condition::OtherHistory).or_else(|| reported(Condition::FilesLost)) {
         return Some(conflict);
     }
     let (endpoint, status) = answered.first()?;

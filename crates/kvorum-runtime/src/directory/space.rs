@@ -127,7 +127,21 @@ impl SpaceWatch {
         let full = self.full_parts();
         let part = full.first()?;
         let need = self.need(part);
-        Some(need.remedy(self.shortage(part, &need, full)))
+        let shortage = self.shortage(part, &need, full);
+        let bytes = need.bytes + self.missing_spare_bytes(part, full);
+        Some(Need { bytes, ..need }.remedy(shortage))
+    }
+
+    /// The space that the log takes for its spares before writes resume, beyond the [`Need`] of this part.
+    fn missing_spare_bytes(&self, part: Part, full: FullParts) -> u64 {
+        let spares = self.log_stats.lock().expect("no panic while held").spare_segments;
+        let wanted = kvorum_wal::Options::default().spare_segments_min as u64 + 1;
+        let missing = match part {
+            Part::Log => wanted.saturating_sub(spares + 1),
+            _ if self.is_one_disk && full.contains(Part::Log) => wanted.saturating_sub(spares),
+            _ => 0,
+        };
+        missing * self.log.bytes
     }
 
     fn shortage(&self, part: Part, need: &Need, full: FullParts) -> Shortage {

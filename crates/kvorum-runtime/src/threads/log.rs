@@ -182,12 +182,16 @@ impl<D: Disk> LogWriter<'_, D> {
         loop {
             match self.log.write(persists) {
                 Ok(seq) => {
+                    if self.is_exhausted {
+                        self.space.report(Part::Claimed, false);
+                    }
                     self.metrics.note_batch(started.elapsed());
                     (self.inbox)(Input::Persisted(seq));
                     return Ok(());
                 }
                 Err(WalError::NoSpace { .. }) => {
                     self.set_exhausted(true);
+                    self.space.report(Part::Claimed, true);
                     std::thread::park_timeout(SPACE_RETRY);
                     // Otherwise the write could wait for ever for segments that the purge behind it would free.
                     if let Some(base) = self.work.early_purge(persists) {
@@ -208,7 +212,9 @@ impl<D: Disk> LogWriter<'_, D> {
 }
 
 fn fatal_to_replica<T>(result: Result<T, WalError>, inbox: &InputSender) -> Result<T, WalError> {
-    if result.is_err() {
+    if let Err(error) = &result {
+        // The replica may stop the member first, and it does not know the cause.
+        tracing::error!("{error}");
         inbox(Input::PersistFailed);
     }
     result
