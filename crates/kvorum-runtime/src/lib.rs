@@ -63,6 +63,7 @@ mod tests {
         "inbox",
         "ending",
         "directory",
+        "descriptors",
         "succession",
         "peers",
         "listeners",
