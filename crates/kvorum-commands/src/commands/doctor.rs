@@ -82,6 +82,11 @@ async fn execute(args: DoctorArgs) -> Result<(), Failure> {
     }
 }
 
+/// Whether nothing listens at the endpoint.
+fn is_refused(answer: &status::Answer) -> bool {
+    matches!(&answer.status, Err(error) if error.to_string().to_lowercase().contains("refused"))
+}
+
 /// The finding for an endpoint that has not checked its cluster. `last_error` is that of the checkup.
 fn no_answer(answer: &status::Answer, last_error: &str) -> Finding {
     let cause = answer
@@ -99,7 +104,7 @@ fn no_answer(answer: &status::Answer, last_error: &str) -> Finding {
             "runs, but cannot check the cluster",
             "Do what its message says. Otherwise start the members that are down, and read this member's log.",
         ),
-        false if cause.to_lowercase().contains("refused") => (
+        false if is_refused(answer) => (
             "accepts no connections",
             "Start the member, or give its client address in --endpoints. If it stopped by itself, the \
              end of its log says why.",

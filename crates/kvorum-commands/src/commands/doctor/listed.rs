@@ -8,7 +8,7 @@ use kvorum_client::proto::current::finding::Severity;
 use kvorum_client::proto::current::{CheckupResponse, Finding, MemberReport};
 use kvorum_client::{Client, Error};
 
-use super::{PROBE_TIMEOUT, name, no_answer, view};
+use super::{PROBE_TIMEOUT, is_refused, name, no_answer, view};
 use crate::commands::status::sites::{self, ListedSite};
 use crate::commands::status::{self, Answer};
 use crate::{ClientArgs, TIMEOUT};
@@ -44,14 +44,17 @@ pub(super) async fn examine(args: &ClientArgs) -> Result<Examination, Failure> {
     };
 
     // Connecting and logging in at another region may take longer than a probe.
-    if !listed.is_empty() && !strays(&answers).is_empty() {
-        let asked = status::ask_with_clients(
-            client.endpoints(),
-            &identity,
-            args.timeout.unwrap_or(REGION_TIMEOUT),
-        )
-        .await?;
-        (answers, clients) = asked.into_iter().unzip();
+    let may_be_slow = |answer: &Answer| answer.status.is_err() && !is_refused(answer);
+    if !listed.is_empty() && strays(&answers).into_iter().any(may_be_slow) {
+        let slow: Vec<usize> = (0..answers.len())
+            .filter(|&at| may_be_slow(&answers[at]))
+            .collect();
+        let endpoints = slow.iter().map(|&at| answers[at].endpoint.clone()).collect();
+        let patience = args.timeout.unwrap_or(REGION_TIMEOUT);
+        let asked = status::ask_with_clients(endpoints, &identity, patience).await?;
+        for (at, again) in slow.into_iter().zip(asked) {
+            (answers[at], clients[at]) = again;
+        }
         listed = sites::ask(&answers, &clients).await;
     }
 

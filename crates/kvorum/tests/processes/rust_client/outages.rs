@@ -92,6 +92,19 @@ async fn writes_find_a_slow_primary_and_wait_for_a_late_balancer() {
 }
 
 #[tokio::test]
+async fn doctor_does_not_wait_for_a_site_that_refuses_connections() {
+    let (_turn, dir) = (turn().await, scratch());
+    let (primary, mut standby) = primary_and_standby(dir.path()).await;
+    standby.kill().await;
+    let both = format!("{},{}", primary.client, standby.client);
+    eventually("doctor names the endpoint", PATIENCE, async || {
+        let ran = try_run(&["doctor", "--timeout=10m", "--endpoints", &both]).await;
+        ran.stdout.contains("accepts no connections").then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn streams_notice_a_rebuilt_cluster_but_not_a_restart() {
     let mut cluster = Cluster::start(1, &[]).await;
     let told = cluster.dir.path().join("told");
