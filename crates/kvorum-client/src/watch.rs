@@ -4,12 +4,12 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use kvorum_proto::site_claim::Ancestry;
+use kvorum_proto::site_claim::{Ancestry, REPORT_STALLS, STALL};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
-use tonic::metadata::AsciiMetadataValue;
+use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 
 use crate::call::Backoff;
 use crate::continuity::{Continuity, History};
@@ -131,6 +131,8 @@ struct Stream {
     answers: Streaming<etcd::WatchResponse>,
     route: Route,
     ancestry: Option<Ancestry>,
+    /// Why the server gets no changes at present.
+    stall: Option<String>,
 }
 
 impl Client {
@@ -401,6 +403,9 @@ impl Watching {
         request
             .metadata_mut()
             .insert("hasleader", AsciiMetadataValue::from_static("true"));
+        request
+            .metadata_mut()
+            .insert(REPORT_STALLS, AsciiMetadataValue::from_static("true"));
         let signed = self
             .client
             .sign(&channel, self.client.attempt_timeout(), &mut request)
@@ -441,6 +446,7 @@ impl Watching {
         self.reign = route.reign().or(self.reign);
         Ok(Some(Stream {
             ancestry: Ancestry::of(answers.metadata()),
+            stall: stall_at(&endpoint.name, answers.metadata()),
             answers: answers.into_inner(),
             route,
         }))
@@ -490,7 +496,11 @@ impl Watching {
             }));
         }
         self.seen.revision = self.seen.revision.max(revision);
-        if let Some(since) = self.lost.take() {
+        let lost = self.lost.take();
+        if let Some(stall) = self.stream.as_ref().and_then(|stream| stream.stall.as_deref()) {
+            self.client
+                .note_endless_attempt(lost.unwrap_or_else(Instant::now), Some(stall));
+        } else if let Some(since) = lost {
             self.client.note_attempt(since, None);
         }
         if answer.created {
@@ -515,6 +525,15 @@ impl Watching {
         self.next_revision = self.next_revision.max(revision + 1);
         Ok(WatchItem::Progress { revision })
     }
+}
+
+/// The message for a standby whose response headers say that it cannot copy its primary.
+fn stall_at(endpoint: &str, headers: &MetadataMap) -> Option<String> {
+    let why = headers.get_bin(STALL)?.to_bytes().ok()?;
+    let why = String::from_utf8_lossy(&why);
+    Some(format!(
+        "{endpoint} is a standby that cannot copy its primary: {why}"
+    ))
 }
 
 /// The revision of the cluster, from a linearizable read of a key that the watcher may read.

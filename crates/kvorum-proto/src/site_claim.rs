@@ -3,7 +3,7 @@
 //! A client with several endpoints sends an [`Expectation`] with each call. A site that does not meet it refuses the call before
 //! executing it, and returns its [`SiteClaim`]. Other servers ignore the metadata.
 //!
-//! All values are hexadecimal numbers, separated by spaces.
+//! All numbers are hexadecimal, and separated by spaces.
 
 use tonic::Status;
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
@@ -20,6 +20,10 @@ const ADDRESSES: &str = "kvorum-site-addresses";
 const ADDRESSES_MAX: usize = 64;
 /// The response header of a watch with an [`Ancestry`].
 const ANCESTRY: &str = "kvorum-ancestry";
+/// The request header of a watch whose client reads [`STALL`]. The stream then ends when a stall begins or ends.
+pub const REPORT_STALLS: &str = "kvorum-report-stalls";
+/// The response header of a watch at a standby that cannot copy its primary at present. It has the reason in UTF-8.
+pub const STALL: &str = "kvorum-stall-bin";
 /// The trailer of a write that an old primary refuses just after a switchover. A new connection may lead to the new primary.
 pub const JUST_SWITCHED: &str = "kvorum-just-switched";
 

@@ -3,7 +3,7 @@
 //!
 //! A stream ends when its client disconnects, this member stops, or its site is demoted or fenced. If the client requires
 //! a leader, the stream also ends when there has been no leader for some time (see [`Streamed`]), or when its standby
-//! stops copying.
+//! stops copying. kvorum's client also asks for an end when the standby [stalls](REPORT_STALLS).
 //!
 //! Unlike in etcd, a half-closed stream without watchers ends too. The Java client leaves one behind for each closed watch.
 
@@ -17,8 +17,10 @@ use kvorum_port::http::Phase;
 use kvorum_proto::etcdserverpb::watch_create_request::FilterType;
 use kvorum_proto::etcdserverpb::watch_request::RequestUnion;
 use kvorum_proto::etcdserverpb::{self as pb, watch_server::Watch};
+use kvorum_proto::site_claim::{REPORT_STALLS, STALL};
 use tokio::sync::oneshot;
 use tokio_stream::Stream;
+use tonic::metadata::BinaryMetadataValue;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::etcd_kv::holding;
@@ -81,6 +83,9 @@ impl EtcdWatch {
     ) -> Result<Response<Streamed<S>>, Status> {
         let requires_leader = requires_leader(request.metadata().as_ref());
         let budget = self.core.reads.memory().events();
+        let reports_stalls = request.metadata().contains_key(REPORT_STALLS);
+        let stall = self.core.handle.stall().filter(|_| reports_stalls);
+        let reported_stalled = reports_stalls.then_some(stall.is_some());
         let open = async {
             let context = Context::of(&request, &self.core.handle)?;
             self.core.handle.require_changes(requires_leader)?;
@@ -99,6 +104,7 @@ impl EtcdWatch {
                 request.into_inner(),
                 requests,
                 end,
+                reported_stalled,
             ));
             Ok(responses)
         };
@@ -108,17 +114,23 @@ impl EtcdWatch {
             .await?;
         let mut response = holding(responses.into_inner(), Some(Held::within(budget)));
         self.core.handle.ancestry().add_to(response.metadata_mut());
+        if let Some(why) = stall {
+            let why = BinaryMetadataValue::from_bytes(why.as_bytes());
+            response.metadata_mut().insert_bin(STALL, why);
+        }
         Ok(response)
     }
 }
 
 /// Forwards the client's requests to the watch hub until the stream ends or this member stops.
+/// `reported_stalled` is `None` for a client that has not asked about stalls.
 async fn listen(
     core: Core,
     mut context: Context,
     mut client: Streaming<pb::WatchRequest>,
     requests: StreamRequests,
     mut end: oneshot::Sender<Status>,
+    reported_stalled: Option<bool>,
 ) {
     let mut phase = core.phase.clone();
     let requires_leader = context.require_leader;
@@ -138,6 +150,7 @@ async fn listen(
             Err(why) = asked => why,
             () = end.closed() => return,
             why = core.handle.end_of_changes(requires_leader) => why,
+            why = core.handle.stall_changed(reported_stalled == Some(true)), if reported_stalled.is_some() => why,
             why = core.handle.demoted() => why,
             _ = phase.wait_for(|phase| *phase >= Phase::Draining) => Status::from(ReadError::Stopped),
         }

@@ -24,6 +24,10 @@ const BALANCER_DELAY: Duration = Duration::from_secs(1);
 const CLIENT_DELAY: Duration = Duration::from_millis(500);
 /// For so long after its seal, and again after its demotion, a site invites clients to retry their writes.
 const RETRY_WINDOW: Duration = Duration::from_secs(5);
+/// A standby has stalled when it has been unable to copy for so long. An election at the primary takes less.
+const STALL_DELAY: Duration = Duration::from_secs(3);
+/// The reason for a stall goes into a header, whose size proxies limit.
+const STALL_CHARS_MAX: usize = 1000;
 
 /// How far a member is with sending its clients away.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -68,6 +72,8 @@ pub(super) struct Demotion {
     was_source: watch::Sender<Option<Instant>>,
     /// Whether the site is fenced, and whether it has stopped copying.
     standstill: watch::Sender<(bool, bool)>,
+    /// Why this standby has stalled.
+    stall: watch::Sender<Option<String>>,
     end_of_streams: watch::Sender<()>,
 }
 
@@ -76,6 +82,7 @@ impl ReplicaHandle {
     pub async fn monitor_role(self, connections: Dismissal, phase: watch::Receiver<Phase>) {
         let demotion = self.demotion();
         let is_running = || *phase.borrow() < Phase::Draining;
+        let mut untroubled = Instant::now();
         while is_running() {
             let role = self.role_for_clients();
             let standstill = (
@@ -85,6 +92,16 @@ impl ReplicaHandle {
             demotion
                 .standstill
                 .send_if_modified(|known| std::mem::replace(known, standstill) != standstill);
+
+            let trouble = self.copying_trouble().filter(|_| role == Role::Standby);
+            if trouble.is_none() {
+                untroubled = Instant::now();
+            }
+            let stall = trouble.filter(|_| untroubled.elapsed() >= STALL_DELAY);
+            let is_stalled = stall.is_some();
+            demotion
+                .stall
+                .send_if_modified(|known| std::mem::replace(known, stall).is_some() != is_stalled);
 
             // A new standby also counts as a primary until it has applied its first entries.
             if role.is_source() && self.state().following().is_some() {
@@ -142,6 +159,30 @@ impl ReplicaHandle {
     fn stopped_copying(&self) -> Option<String> {
         let following = self.state().following()?;
         (following.phase == follow::Phase::Stopped).then(|| following.why.clone())
+    }
+
+    /// Why the last attempt to copy the primary failed, if it did.
+    fn copying_trouble(&self) -> Option<String> {
+        let following = self.state().following()?;
+        let trouble = &following.contact.trouble;
+        (!trouble.is_empty()).then(|| trouble.chars().take(STALL_CHARS_MAX).collect())
+    }
+
+    /// Why this standby has been unable to copy its primary for a few seconds. It keeps trying, and still serves its history.
+    pub fn stall(&self) -> Option<String> {
+        self.demotion().stall.borrow().clone()
+    }
+
+    /// Waits until a [stall](ReplicaHandle::stall) begins or ends, and returns an error after which clients resume their streams.
+    pub async fn stall_changed(&self, was_stalled: bool) -> Status {
+        let mut stalls = self.demotion().stall.subscribe();
+        while stalls.borrow_and_update().is_some() == was_stalled {
+            stalls.changed().await.expect("this handle keeps the sender");
+        }
+        Status::unavailable(match was_stalled {
+            true => "kvorum: this cluster gets changes again; resume the watch",
+            false => "kvorum: this standby cannot copy its primary; resume the watch",
+        })
     }
 
     /// Fails at a site that gets no further changes, where a watcher would wait for ever.

@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
-use kvorum_client::{Client, ErrorKind, Options, Update, WatchOptions};
+use kvorum_client::{Client, ErrorKind, Options, Update, WatchItem, WatchOptions, Watcher};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
@@ -102,6 +102,51 @@ async fn doctor_does_not_wait_for_a_site_that_refuses_connections() {
         ran.stdout.contains("accepts no connections").then_some(())
     })
     .await;
+}
+
+#[tokio::test]
+async fn watch_at_a_standby_says_that_it_cannot_copy_and_still_replays() {
+    let (_turn, dir) = (turn().await, scratch());
+    let (mut primary, standby) = primary_and_standby(dir.path()).await;
+    let store = standby.client();
+    let mut watcher = store.start_watch(WatchOptions::key("idle")).await.unwrap();
+    let mut reports = async |expected: Option<bool>| {
+        eventually("the watcher reports the standby's state", PATIENCE, async || {
+            if let Ok(item) = timeout(Duration::from_millis(100), watcher.next()).await {
+                item.unwrap();
+            }
+            let is_stall = store
+                .trouble()
+                .map(|trouble| trouble.message.contains("is a standby that cannot copy"));
+            (is_stall == expected).then_some(())
+        })
+        .await;
+    };
+    let mut first = store.start_watch(WatchOptions::key("key")).await.unwrap();
+    done(&primary, "put key 2").await;
+    let revision = next_change(&mut first).await;
+
+    primary.kill().await;
+    reports(Some(true)).await;
+    let mut replay = standby.client().watch(WatchOptions {
+        start_revision: revision,
+        ..WatchOptions::key("key")
+    });
+    assert_eq!(next_change(&mut replay).await, revision);
+
+    primary.start();
+    reports(None).await;
+}
+
+/// The revision of the watcher's next event.
+async fn next_change(watcher: &mut Watcher) -> i64 {
+    eventually("an event arrives", PATIENCE, async || {
+        match timeout(PATIENCE, watcher.next()).await.unwrap().unwrap() {
+            WatchItem::Events(events) => events[0].kv.as_ref().map(|record| record.mod_revision),
+            _ => None,
+        }
+    })
+    .await
 }
 
 #[tokio::test]
