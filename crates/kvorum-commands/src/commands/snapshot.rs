@@ -232,7 +232,14 @@ async fn write(args: &SaveArgs, mut out: &mut dyn Write) -> Result<u64, Failure>
             FileFormat::Kvorum => kvorum_client::SnapshotFormat::Kvorum,
             FileFormat::Etcd => kvorum_client::SnapshotFormat::Etcd,
         };
-        let saved = client.save_snapshot(format, &mut out).await?;
+        let saved = client.save_snapshot(format, &mut out).await;
+        if args.client.user.is_some() && matches!(saved, Err(kvorum_client::Error::Unavailable { .. })) {
+            eprintln!(
+                "note: a password login needs a leader; after a quorum loss, use an administrator's client certificate, \
+                 or stop a member and save its directory with --data-dir"
+            );
+        }
+        let saved = saved?;
         if let Some(warning) = saved.warning() {
             eprintln!("warning: {warning}");
         }

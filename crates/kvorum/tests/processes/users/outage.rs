@@ -67,6 +67,9 @@ async fn member_without_a_leader_checks_a_login_for_status_and_doctor_only() {
         member.kill().await;
     }
     check_status_and_doctor(&second).await;
+    let ran = as_user(&second, ROOT, &["snapshot", "save", "-", "--timeout=1s"]).await;
+    assert_eq!((ran.code, ran.stdout.as_str()), (Some(5), ""), "{ran:?}");
+    assert!(ran.stderr.contains("with --data-dir"), "{ran:?}");
 
     // A member that starts during the outage never gets ready.
     cluster.members[0]
