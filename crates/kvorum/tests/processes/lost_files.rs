@@ -67,7 +67,7 @@ async fn idle_member_reports_each_kind_of_loss_and_still_saves_a_snapshot() {
         ("rm data/identity", "/identity was deleted"),
         ("rm data/store/g-1/values/*", "/values/"),
         (
-            "for f in apart-log/*.log; do head -c 9 $f >new; mv new $f; done",
+            "for f in apart-log/*.log; do echo other >new; mv new $f; done",
             ".log was replaced",
         ),
         ("rm -r apart-store", "/apart-store"),
