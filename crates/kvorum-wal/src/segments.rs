@@ -184,7 +184,11 @@ impl Spares {
                     _ => return Err(self.no_space()),
                 }
             }
-            Err(e) => return Err(WalError::io("claiming space for", &path, &e)),
+            Err(e) => {
+                // After a failed sync, the file may show a size that is not durable. The next start must not adopt it.
+                let _ = disk.remove(&path);
+                return Err(WalError::io("claiming space for", &path, &e));
+            }
         }
         self.syncs += 2;
         self.next += 1;
