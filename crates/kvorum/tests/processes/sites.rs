@@ -216,7 +216,15 @@ async fn forced_switch_fences_the_old_site_which_lists_its_changes_and_rejoins()
             .revision
             > 1_000_000_000
     );
-    assert!(matches!(watcher.next().await, Err(Error::Compacted { .. })));
+    // The watch resumes when the standby stalls, and when that ends.
+    let mut item = watcher.next().await;
+    while matches!(
+        item,
+        Ok(kvorum_client::WatchItem::Interrupted { .. } | kvorum_client::WatchItem::Created { .. })
+    ) {
+        item = watcher.next().await;
+    }
+    assert!(matches!(item, Err(Error::Compacted { .. })), "{item:?}");
     finds(&new, "old-site-unfenced").await;
 
     old.start();
