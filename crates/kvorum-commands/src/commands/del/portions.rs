@@ -78,10 +78,7 @@ async fn delete_all(
     loop {
         let portion = match delete_first(client, &range, keys_max, deleted).await {
             Ok(portion) => portion,
-            Err(error)
-                if matches!(error.kind(), ErrorKind::NoSpace | ErrorKind::TooLarge)
-                    && progress_at.elapsed() < PATIENCE =>
-            {
+            Err(error) if calls_for_less(&error) && progress_at.elapsed() < PATIENCE => {
                 keys_max = keys_max.div_ceil(2);
                 tokio::time::sleep(PAUSE).await;
                 continue;
@@ -98,6 +95,14 @@ async fn delete_all(
         range.key = rest;
         keys_max = (keys_max * PORTION_BYTES_MAX / portion.bytes).clamp(1, 2 * keys_max);
     }
+}
+
+/// Whether a smaller portion may succeed. Repeating a deletion with an unknown outcome is harmless, but its keys are not counted.
+fn calls_for_less(error: &Error) -> bool {
+    matches!(
+        error.kind(),
+        ErrorKind::NoSpace | ErrorKind::TooLarge | ErrorKind::OutcomeUnknown
+    )
 }
 
 /// Deletes the first `keys_max` keys of a range.
