@@ -16,7 +16,7 @@ groups:
           severity: critical
         annotations:
           summary: Half or more of the members are down (quorum loss); writes and linearizable reads fail.
-          action: Restart the members. When the quorum is back, replace any member that has lost its disk.
+          action: Restart the members. If most of them have lost their disks, run kvorum recover on the machine of one.
 
       - alert: KvorumNoLeader
         # A member that waits in discovery exports only etcd_server_has_leader.
@@ -40,7 +40,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} does not respond."
-          action: Restart the member. If its log reports that it has lost its data, run kvorum member replace.
+          action: Restart the member. If it does not become ready, kvorum doctor names the cause and the next step.
 
       - alert: KvorumPeerUnreachable
         expr: kvorum_peer_active{job=~".+"} == 0

@@ -46,7 +46,7 @@ tests:
           - exp_labels: {job: raft-kv-store, instance: c, severity: warning}
             exp_annotations:
               summary: c does not respond.
-              action: Restart the member. If its log reports that it has lost its data, run kvorum member replace.
+              action: Restart the member. If it does not become ready, kvorum doctor names the cause and the next step.
       - alertname: KvorumPeerUnreachable
         eval_time: 290s
         exp_alerts:
@@ -61,7 +61,7 @@ tests:
           - exp_labels: {job: raft-kv-store, severity: critical}
             exp_annotations:
               summary: Half or more of the members are down (quorum loss); writes and linearizable reads fail.
-              action: Restart the members. When the quorum is back, replace any member that has lost its disk.
+              action: Restart the members. If most of them have lost their disks, run kvorum recover on the machine of one.
       - {alertname: KvorumNoLeader, eval_time: 290s}
       - alertname: KvorumNoLeader
         eval_time: 400s
@@ -85,7 +85,7 @@ tests:
           - exp_labels: {job: raft-kv-store, severity: critical}
             exp_annotations:
               summary: Half or more of the members are down (quorum loss); writes and linearizable reads fail.
-              action: Restart the members. When the quorum is back, replace any member that has lost its disk.
+              action: Restart the members. If most of them have lost their disks, run kvorum recover on the machine of one.
 
   - name: leaders come and go
     interval: 10s
