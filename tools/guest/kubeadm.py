@@ -11,7 +11,9 @@ from part import Part, require
 from vm import SPARE_DISK
 
 PAGE = "docs/kubernetes.md"
-MIGRATION_PAGE = "docs/moving.md"
+REFERENCE_PAGE = "docs/reference/kubernetes.md"
+MIGRATION_PAGE = "docs/migrate/kubeadm.md"
+ROLLBACK_PAGE = "docs/migrate/rollback.md"
 CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
 STORE_BINARY = 'basename "$(readlink "/proc/$(pidof etcd)/exe")"'
 
@@ -102,12 +104,12 @@ def undo_migration(node: Node, etcd_tag: str) -> None:
     node.part.report("undo the migration")
     guest = node.guest
     stop_static_pod(node, "etcd")
-    guest.run(manual.block(PAGE, "kvorum unswap").strip() + " --yes")
+    guest.run(manual.block(REFERENCE_PAGE, "kvorum unswap").strip() + " --yes")
     guest.run("cd /etc/kubernetes; mv etcd.yaml.before-kvorum manifests/etcd.yaml")
 
     node.part.report("restart Kubernetes")
     wait = f"{until_stopped(node_images.CONTROL_PLANE)}; {until('curl --silent --fail 127.0.0.1:2381/health')}"
-    follow(node, manual.block(PAGE, "mv manifests/kube-"), wait)
+    follow(node, manual.block(REFERENCE_PAGE, "mv manifests/kube-"), wait)
     guest.expect(STORE_BINARY, "etcd")
     guest.run("systemctl restart kubelet")
     guest.wait("the API server is ready", "curl --silent --fail --max-time 5 127.0.0.1:8001/readyz", STEP_TIMEOUT_S)
@@ -120,11 +122,12 @@ def roll_back_with_snapshot(node: Node, etcd_tag: str) -> None:
     guest = node.guest
     edit_stored_tag(node, STORE_TAG, etcd_tag)
     stop_static_pod(node, "kube-apiserver")
-    guest.run(manual.block(PAGE, "kvorum snapshot save"))
+    guest.run(manual.block(REFERENCE_PAGE, "kvorum snapshot save"))
     stop_static_pod(node, "etcd")
 
+    guest.run(manual.block(ROLLBACK_PAGE, "mkdir set-aside-old"))
     variables = f"IMAGE=localhost/etcd:{etcd_tag} NAME=$HOSTNAME PEER_URL=https://10.0.0.1:2380 CLUSTER=$NAME=$PEER_URL"
-    for text in ("mkdir set-aside-old", "etcd-restore", "image: $IMAGE"):
+    for text in ("etcd-restore", "image: $IMAGE"):
         guest.run(f"{variables}\n{manual.block(MIGRATION_PAGE, text)}")
     node.wait_for_store(etcd_tag)
     guest.expect(STORE_BINARY, "etcd")

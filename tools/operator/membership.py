@@ -1,4 +1,4 @@
-"""Steps that start, stop, add, remove, replace and move members: docs/operations/members.md and discovery.md."""
+"""Steps that start, stop, add, remove, replace and move members: docs/operations/members.md and its references."""
 
 import re
 

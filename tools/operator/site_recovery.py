@@ -1,4 +1,4 @@
-"""Steps that recover one of two sites: "Recover a primary or a standby" in docs/reference/backup.md."""
+"""Steps that recover one of two sites: "Recover a primary or a standby" in docs/reference/recovery.md."""
 
 from functools import partial
 

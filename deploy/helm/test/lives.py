@@ -169,7 +169,7 @@ def users_added_later(release: Release) -> None:
 
 
 def start_from(release: Release, claim: str, path: str, values: Json | None = None, bump: int = 0) -> None:
-    """The README's commands for a claim that only one node can mount."""
+    """The manual's commands for a claim that only one node can mount."""
     snapshot = {"path": path, "volume": {"persistentVolumeClaim": {"claimName": claim}}, "revisionBump": bump}
     release.install(QUICK | {"replicas": 1, "initialSnapshot": snapshot} | (values or {}))
     release.upgrade({"replicas": 3, "initialSnapshot": {"path": ""}})

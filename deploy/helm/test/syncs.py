@@ -18,7 +18,7 @@ class Repository:
     def __init__(self, release: Release, values: Json) -> None:
         self.release = release
         self.values = QUICK | PEER | values
-        # The README's certificate.
+        # The manual's certificate.
         home, hosts = release.home, f"*.{NAME}-headless.{release.namespace}.svc.cluster.local"
         run(KVORUM, "cert", "member", "peers", "--host", hosts, "--dir", home)
         files = {"ca.crt": "ca.crt", "tls.crt": "peers.crt", "tls.key": "peers.key"}
@@ -31,7 +31,7 @@ class Repository:
         return output(kubectl(self.release.api, "apply", "--filename=-", stdin=rendered))
 
     def await_rollout(self) -> None:
-        """The README's way to see that users and size are applied."""
+        """The manual's way to see that users and size are applied."""
         command = ("--namespace", self.release.namespace, "rollout", "status", f"deployment/{NAME}-sync")
         output(kubectl(self.release.api, *command, "--timeout=3m"))
 
@@ -40,7 +40,7 @@ class Repository:
         self.release.settle(replicas)
 
     def shrink(self, replicas: int) -> None:
-        """The README's two syncs."""
+        """The manual's two syncs."""
         self.sync({"clusterSize": replicas})
         self.await_rollout()
         self.sync({"replicas": replicas, "clusterSize": None})

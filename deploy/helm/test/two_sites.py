@@ -1,4 +1,4 @@
-"""Two releases as the sites of one store, with TLS and users, as in the chart's README."""
+"""Two releases as the sites of one store, with TLS and users, as in docs/reference/helm.md."""
 
 from common import Json, expect, until
 from lives import QUICK, create_tls_secret
