@@ -1,4 +1,4 @@
-"""Checks the manual in the repository and as a built book: `check.py BOOK`."""
+"""Checks the manual in the repository and as a built book: `check.py BOOK COMMIT_OF_LAST_RELEASE`."""
 
 import re
 import subprocess
@@ -9,12 +9,14 @@ from html.parser import HTMLParser
 from pathlib import Path
 from urllib.parse import unquote, urlsplit
 
-from pages import CHECKOUT, SUMMARY, Link, chapters, links
+from pages import CHECKOUT, SUMMARY, Link, chapters, links, place_in_book
 
 GUARANTEES = "docs/guarantees.md"
+CONTRIBUTORS_PART = "\n# For contributors\n"
 
 FENCED_CODE = re.compile(r"^ *```.*?^ *```", re.MULTILINE | re.DOTALL)
 HEADING = re.compile(r"^#+ +(.+)$", re.MULTILINE)
+KEPT_ANCHOR = re.compile(r'<a id="([^"]+)"></a>')
 NAMED_PAGE = r"\bdocs/[A-Za-z0-9_/-]+\.md(#[a-z0-9_-]+)?"
 NAMED_TEST = re.compile(r"\[`(?P<name>\w+)`\]\((?P<file>[^)]+\.rs)\)")
 
@@ -68,6 +70,39 @@ def summary_faults(checkout: Path) -> Iterator[str]:
             yield f"{page}: the page is not in the book (add it to {SUMMARY})"
 
 
+def released_link_faults(checkout: Path, release: str) -> Iterator[str]:
+    """Runbooks and bookmarks link to the last release's pages for users, so those pages keep their anchors."""
+
+    def released(page: str) -> str:
+        return subprocess.check_output(["git", "show", f"{release}:{page}"], cwd=checkout, text=True)
+
+    def all_anchors(text: str) -> set[str]:
+        return anchors(text).union(KEPT_ANCHOR.findall(text))
+
+    pages = {link.path for link in links(SUMMARY, released(SUMMARY))}
+    for page in sorted(pages.difference(pages_for_contributors(checkout))):
+        file = checkout / page
+        if not file.exists():
+            yield f"{page}: the last release has this page (keep it, with a link to the new place)"
+            continue
+        for anchor in sorted(all_anchors(released(page)) - all_anchors(file.read_text())):
+            yield f'{page}: the last release has #{anchor} (put <a id="{anchor}"></a> before a link to the new place)'
+
+
+def pages_for_contributors(checkout: Path) -> list[str]:
+    _, part = (checkout / SUMMARY).read_text().split(CONTRIBUTORS_PART)
+    return [link.path for link in links(SUMMARY, part)]
+
+
+def search_faults(checkout: Path, book: Path) -> Iterator[str]:
+    [file] = book.glob("searchindex*.js")
+    index = file.read_text()
+    for page in pages_for_contributors(checkout):
+        url = place_in_book(page, is_chapter=True).removesuffix(".md") + ".html"
+        if f'"{url}#' in index:
+            yield f"{page}: the search finds this page for contributors (exclude it in tools/manual/book.toml)"
+
+
 def guarantee_faults(checkout: Path) -> Iterator[str]:
     """Each guarantee, a heading of the third level, links to a test by its name."""
     page = checkout / GUARANTEES
@@ -115,11 +150,15 @@ def book_faults(book: Path) -> Iterator[str]:
 
 
 def main() -> None:
+    book = Path(sys.argv[1])
+    release = sys.argv[2]
     faults = [
         *summary_faults(CHECKOUT),
         *repository_faults(CHECKOUT),
         *guarantee_faults(CHECKOUT),
-        *book_faults(Path(sys.argv[1])),
+        *released_link_faults(CHECKOUT, release),
+        *book_faults(book),
+        *search_faults(CHECKOUT, book),
     ]
     if faults:
         sys.exit("\n".join(f"error: {fault}" for fault in faults))

@@ -10,7 +10,7 @@ from stage import stage
 from transcript import Block, Mismatch, Terminal
 
 SOUND = {
-    "docs/SUMMARY.md": "[Home](README.md)\n- [Guarantees](guarantees.md)\n- [Notes](../NOTES.md)\n",
+    "docs/SUMMARY.md": "[Home](README.md)\n- [Kept](guarantees.md)\n# For contributors\n- [Notes](../NOTES.md)\n",
     "docs/README.md": "# Home\n\n## The `top` list\n\n[a](../NOTES.md#notes), `[b](code.md)`\n",
     "docs/guarantees.md": "# Guarantees\n\n### Kept\n\n[`is_kept`](../src/kept.rs)\n",
     "NOTES.md": "# Notes\n\n[a](docs/README.md#the-top-list)\n",
@@ -52,6 +52,29 @@ class Checks(unittest.TestCase):
         for target, faults in [("a.html#here", 0), ("a.html#gone", 1), ("gone.html", 1), ("../outside.html", 1)]:
             files = {"book/index.html": f'<a href="{target}">', "book/a.html": '<p id="here">', "outside.html": ""}
             self.assertEqual(len(list(check.book_faults(self.directory(files) / "book"))), faults, target)
+
+    def test_released_pages_for_users_keep_their_anchors(self):
+        checkout = self.directory(SOUND)
+        save_tree = "git init --quiet && git add . && git write-tree"
+        release = subprocess.check_output(save_tree, shell=True, cwd=checkout, text=True).strip()
+        page = checkout / "docs/README.md"
+
+        (checkout / "NOTES.md").write_text("# Renamed\n")
+        page.write_text('# Home\n\n<a id="the-top-list"></a>[Moved](guarantees.md)\n')
+        self.assertEqual(list(check.released_link_faults(checkout, release)), [])
+
+        page.write_text("# Home\n")
+        [found] = check.released_link_faults(checkout, release)
+        self.assertIn("has #the-top-list", found)
+
+        page.unlink()
+        [found] = check.released_link_faults(checkout, release)
+        self.assertIn("has this page", found)
+
+    def test_search_finds_only_pages_for_users(self):
+        for url, faults in [("guarantees.html#kept", 0), ("repository/NOTES.html#notes", 1)]:
+            book = self.directory({"searchindex-1.js": f'{{"doc_urls":["{url}"]}}'})
+            self.assertEqual(len(list(check.search_faults(self.directory(SOUND), book))), faults, url)
 
     def test_files_outside_docs_come_into_the_book(self):
         source = self.directory({})

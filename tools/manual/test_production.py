@@ -101,6 +101,8 @@ class Production(unittest.TestCase):
         terminal.expect("kvorum settings set history 24h", "…")
         for address in MACHINES:
             terminal.expect(f"curl --silent --fail {address}:2381/metrics", "…\nkvorum_backup_failing 0\n…")
+        # The other steps of this page need Prometheus.
+        terminal.follow(blocks(CHECKOUT / "docs/operations/alerts.md")[0])
 
         self.use_the_settings_of_a_member()
         self.renew_and_restart()
