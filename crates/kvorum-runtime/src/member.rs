@@ -35,9 +35,10 @@ use kvorum_port::http::{HttpLimits, HttpServer, Phase};
 use tokio::sync::{oneshot, watch};
 use tonic::Status;
 
+use self::shutdown::Ending;
 pub(crate) use self::start::{PeerSetup, Recovered};
 use crate::backup::RunningBackup;
-use crate::directory::identity::initial_members_by_id;
+use crate::directory::identity::{Identity, initial_members_by_id};
 use crate::ending::End;
 use crate::ending::ServeError;
 use crate::inbox::InputSender;
@@ -47,12 +48,9 @@ use crate::peers::requests::PeerRequests;
 use crate::peers::service::{self as peer_service, PeerService};
 use crate::threads::apply::ApplyWork;
 use crate::threads::log::LogWork;
-use crate::threads::standby;
 
 /// How long a stopping member waits for its threads.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
-/// How often a new member checks whether it may serve clients.
-const POLL: Duration = Duration::from_millis(10);
 
 /// Builds the routes of a client socket. [`Serves`] selects which services are added to the builder.
 pub type BuildRoutes<'a> = &'a dyn Fn(RoutesBuilder, &Core, Serves) -> Routes;
@@ -63,12 +61,13 @@ pub(super) struct Member {
     pub(super) port: ReplicaPort,
     net: PeerNet,
     watch: WatchHandle,
-    wanted: Option<Arc<Wanted>>,
+    pub(super) wanted: Option<Arc<Wanted>>,
     pub(super) standby: Arc<Standby>,
     backup: Option<RunningBackup>,
     pub(crate) reporter: Arc<Reporter>,
     metrics: Arc<Metrics>,
     writes: WriteBudget,
+    pub(super) ending: Ending,
     ended: watch::Receiver<Option<End>>,
     pub(super) inbox: InputSender,
     stop: Arc<AtomicBool>,
@@ -218,41 +217,19 @@ impl Member {
         self.is_voter() && self.handle.status().configuration.voters.len() == 1
     }
 
-    pub(super) async fn wait_for_vote(&self, stopped: &watch::Receiver<bool>) -> Result<(), End> {
-        tracing::info!("waiting to become a voter before serving clients");
-        self.unless_ended(until(|| self.is_voter()), stopped).await
+    /// Whether the member has a leader, and has received the data of its cluster.
+    pub(super) fn has_data(&self) -> bool {
+        let status = self.handle.status();
+        status.configuration.contains(status.id) && self.handle.is_ready() && self.handle.leader() != 0
     }
 
-    pub(super) async fn wait_for_data(&self, stopped: &watch::Receiver<bool>) -> Result<(), End> {
-        tracing::info!("waiting for a leader and its data before serving clients");
-        let has_data = || {
-            let status = self.handle.status();
-            status.configuration.contains(status.id) && self.handle.is_ready() && self.handle.leader() != 0
-        };
-        self.unless_ended(until(has_data), stopped).await
-    }
-
-    /// Waits until a standby has its first copy. An empty store would look like one whose keys were deleted, and would have no users.
-    pub(super) async fn wait_for_copy(
-        &self,
-        options: &MemberOptions,
-        stopped: &watch::Receiver<bool>,
-    ) -> Result<(), End> {
-        tracing::info!("waiting for the first copy before serving clients");
-        tokio::select! {
-            waited = self.unless_ended(until(|| standby::has_copy(&self.handle)), stopped) => {
-                // Not even the first client may see the primary's cluster ID with this cluster's term.
-                self.handle.refresh_cluster_id();
-                waited
-            }
-            // The threads of the client port deliver the replica's answers later on.
-            () = self.port.pending().dispatch(0) => unreachable!("the dispatcher does not end"),
-            why = standby::run(options, &self.standby, &self.handle) => Err(End::Stranger(why)),
-        }
+    /// The identity with which the member has started.
+    pub(super) fn identity(&self) -> &Identity {
+        &self.peer_service.identity
     }
 
     /// Waits for `work`. Fails if the member is asked to stop first, or has ended by then.
-    async fn unless_ended(
+    pub(super) async fn unless_ended(
         &self,
         work: impl Future<Output = ()>,
         stopped: &watch::Receiver<bool>,
@@ -321,12 +298,6 @@ impl Member {
         for thread in self.threads.drain(..) {
             join_by(deadline, thread);
         }
-    }
-}
-
-async fn until(holds: impl Fn() -> bool) {
-    while !holds() {
-        tokio::time::sleep(POLL).await;
     }
 }
 

@@ -21,7 +21,7 @@ use self::plan::Plan;
 pub use self::source::Given;
 use self::source::Sources;
 use self::survey::Survey;
-use crate::bootstrap::discovery::Discovery;
+use crate::bootstrap::discovery;
 use crate::bootstrap::restore::Progress;
 use crate::directory::incarnation;
 use crate::participant::short;
@@ -75,7 +75,7 @@ pub fn run(
     request: &Request,
     operator: &mut impl Operator,
 ) -> Result<(), String> {
-    Discovery::configure(&mut options).map_err(|error| error.to_string())?;
+    discovery::configure(&mut options).map_err(|error| error.to_string())?;
     checks::settings(&options)?;
     // Root may give a snapshot that the member's user cannot read.
     let snapshot = request.from.as_ref().map_or(Ok(None), Given::open_snapshot)?;

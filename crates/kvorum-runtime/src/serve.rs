@@ -12,14 +12,12 @@ use kvorum_port::http::HttpServer;
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
-use crate::bootstrap::discovery::{self, Discovery};
-use crate::bootstrap::{Bootstrap, StartContext, Started};
+use crate::bootstrap::{self, StartContext, Started, discovery};
 use crate::ending::End;
 use crate::ending::{Restart, ServeError, StartError};
 use crate::listeners::Listeners;
 use crate::member::availability::{self, Availability};
 use crate::member::drain;
-use crate::member::node_options::drawn;
 use crate::member::{BuildRoutes, Member};
 use crate::threads::{compactor, settings_log, standby};
 
@@ -92,7 +90,7 @@ fn run(
     restart: &Restart,
     mut observer: Observer<'_>,
 ) -> Result<(), ServeError> {
-    let discovery = Discovery::configure(&mut options)?;
+    let roster = discovery::configure(&mut options)?;
     options.validate().map_err(StartError::other)?;
     let workers = std::thread::available_parallelism().map_or(2, usize::from).min(8);
     crate::descriptors::require_enough(&options, workers)?;
@@ -115,20 +113,12 @@ fn run(
         }
         notify.send_replace(true);
     });
-    if runtime.block_on(delay(options.start_delay, &stopped))? {
-        return Ok(());
-    }
-    let calls = listeners.calls(&options);
     let mut context = StartContext::new(&options, listeners, &runtime, &stopped);
     context.restart = restart.clone();
-    let bootstrap = Bootstrap {
-        context,
-        options: &mut options,
-        discovery: discovery.as_ref(),
-        audit: &audit,
-        report: &mut |now| observer.availability.iter_mut().for_each(|report| report(now)),
-    };
-    let Started { member, clients } = match bootstrap.run() {
+    if let Some(report) = &mut observer.availability {
+        context.lobby.report = Box::new(report);
+    }
+    let Started { member, clients } = match bootstrap::run(&mut options, roster, &audit, context) {
         Err(ServeError::Start(StartError::Stopped)) => return Ok(()),
         started => started?,
     };
@@ -160,21 +150,14 @@ fn run(
             }
             std::future::pending().await
         };
-        let removal = async {
-            match &discovery {
-                Some(discovery) => discovery.removal(calls, &member.handle).await,
-                None => std::future::pending().await,
-            }
-        };
         tokio::select! {
             end = reporting => end,
             _ = stopped.wait_for(|stopped| *stopped) => End::Stopped,
             end = member.ended() => end,
-            () = removal => End::Removed,
             why = standby::run(&options, &member.standby, &member.handle) => End::Stranger(why),
         }
     });
-    if end == End::Removed && discovery.is_some() {
+    if end == End::Removed && member.wanted.is_some() {
         discovery::note_removal(&options, &member.handle.status());
     }
     if restart.reason().is_some() {
@@ -241,16 +224,4 @@ fn finish_requests(
         End::Stranger(why) => Err(ServeError::Start(StartError::directory(options, why))),
         End::Fatal(why) => Err(ServeError::Fatal(why)),
     }
-}
-
-/// Sleeps for a random time between `at_least` and twice that. Returns true if `stopped` ended the sleep early.
-async fn delay(at_least: Duration, stopped: &watch::Receiver<bool>) -> Result<bool, StartError> {
-    if at_least.is_zero() {
-        return Ok(false);
-    }
-    let drawn = drawn(at_least)?;
-    tracing::info!("waiting {drawn:?} before starting, as set by start-delay");
-    let mut stopped = stopped.clone();
-    let stop = stopped.wait_for(|stopped| *stopped);
-    Ok(tokio::time::timeout(drawn, stop).await.is_ok())
 }

@@ -1,4 +1,6 @@
-//! What all steps of a start share: the ports, the one server for peers, and the signal to stop.
+//! What all steps of a start share: the ports, their servers, and the signal to stop.
+
+use std::time::Duration;
 
 use kvorum_api::grpc::routes::RoutesBuilder;
 use kvorum_options::MemberOptions;
@@ -7,6 +9,7 @@ use kvorum_port::sockets::Socket;
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
+use super::lobby::Lobby;
 use super::peer_port::PeerPort;
 use crate::ending::{Restart, ServeError, StartError};
 use crate::listeners::{ClientListener, Listeners};
@@ -20,6 +23,7 @@ pub(crate) struct StartContext<'a> {
     pub(super) listeners: Listeners,
     pub(super) calls: Calls,
     pub(super) peer_port: PeerPort,
+    pub(crate) lobby: Lobby<'a>,
     /// While this is `None`, the connections of peers queue for the running member.
     peer_server: Option<HttpServer>,
     has_closed_clients: bool,
@@ -32,13 +36,15 @@ impl<'a> StartContext<'a> {
         runtime: &'a Runtime,
         stopped: &'a watch::Receiver<bool>,
     ) -> StartContext<'a> {
+        let peer_port = PeerPort::new(&options.name);
         StartContext {
             runtime,
             stopped,
             restart: Restart::default(),
             calls: listeners.calls(options),
             listeners,
-            peer_port: PeerPort::new(&options.name),
+            lobby: Lobby::new(options, peer_port.clone()),
+            peer_port,
             peer_server: None,
             has_closed_clients: false,
         }
@@ -74,13 +80,13 @@ impl<'a> StartContext<'a> {
         self.has_closed_clients = true;
     }
 
-    /// Undoes [`Self::close_client_ports`], so that a member that must wait can tell its clients why.
-    pub(super) fn reopen_client_ports(&mut self, options: &MemberOptions) -> Result<(), StartError> {
+    /// Begins to tell clients why the member waits, on ports that are opened again if they were closed.
+    pub(super) fn open_lobby(&mut self, options: &MemberOptions) -> Result<(), StartError> {
         if self.has_closed_clients && !options.shares_peer_port() {
             self.listeners.clients = Listeners::open_clients(options).map_err(StartError::other)?;
             self.has_closed_clients = false;
         }
-        Ok(())
+        self.lobby.open(&self.listeners)
     }
 
     /// The sockets for clients, opened again if they were closed.
@@ -93,6 +99,11 @@ impl<'a> StartContext<'a> {
         }
         drop(self);
         Listeners::open_clients(options)
+    }
+
+    /// Sleeps, unless the member is asked to stop.
+    pub(super) fn pause(&self, length: Duration) -> Result<(), StartError> {
+        self.unless_stopped(async { tokio::time::sleep(length).await })
     }
 
     /// Blocks until `work` is done.

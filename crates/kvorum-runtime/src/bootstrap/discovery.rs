@@ -1,129 +1,169 @@
-//! What only a member with `--discover` needs: its roster, and its questions to the others once it runs.
+//! What only a member with `--discover` needs: its roster, and its questions to the others in it.
 
 pub(super) mod advice;
-pub(super) mod survey;
 
-use std::cell::Cell;
+use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_node::NodeStatus;
-use kvorum_node::discovery::{Standing, Step, Wanted, is_formed, next};
+use kvorum_node::discovery::{Standing, Step, Wanted, next};
+use kvorum_node::history::{History, Witness};
 use kvorum_options::MemberOptions;
 use kvorum_options::formation::Roster;
 use kvorum_options::pace::Pace;
-use kvorum_proto::current::SurveyRequest;
-use tokio::sync::watch;
+use kvorum_proto::current::{AdmitRequest, AdmitResponse, SurveyRequest, SurveyResponse};
+use tokio::task::JoinSet;
+use tonic::{Request, Response, Status};
 
-use self::survey::Survey;
-use super::waiting::{Lobby, Report, volume};
-use crate::ending::{End, StartError};
-use crate::member::Member;
-use crate::peers::dial::Calls;
+use super::evidence::Invitation;
+use super::peer_port::{ANSWER_TIMEOUT, ask_once};
+use super::waiting::volume;
+use crate::directory::notes::REPLACES;
+use crate::ending::StartError;
+use crate::peers::dial::{Calls, unary};
+use crate::peers::discovery::ADMISSION_TIMEOUT;
+use crate::peers::discovery::message::{decode, number};
+use crate::peers::history::exchange;
 
 /// The pause between two surveys of a running member without a leader.
 const RUNNING_PAUSE: Duration = Duration::from_secs(2);
-/// How often a started member checks whether it may serve.
-const POLL: Duration = Duration::from_millis(20);
+
+/// Checks the options, and completes them for a member with `discover`. `None` for other members.
+pub(crate) fn configure(options: &mut MemberOptions) -> Result<Option<Roster>, StartError> {
+    let Some(roster) = options.roster().map_err(StartError::other)? else {
+        return Ok(None);
+    };
+    if options.etcd.identity.is_some() {
+        return Err(StartError::other(
+            "discover does not work with etcd's flags; set it after the migration",
+        ));
+    }
+    if roster.size % 2 == 0 {
+        tracing::warn!(
+            "cluster-size is {}: an even number of members survives no more failures than one member less",
+            roster.size
+        );
+    }
+    options.advertise_peer = Some(roster.members[roster.own].address.clone());
+    // Only the lobby founds.
+    options.bootstrap = false;
+    Ok(Some(roster))
+}
 
 /// A member that finds its cluster by itself.
-pub(crate) struct Discovery {
-    roster: Roster,
+#[derive(Clone)]
+pub(super) struct Discovery {
+    pub(super) roster: Roster,
     token: String,
     pace: Pace,
-    /// The UUID in the identity with which the member has started.
-    uuid: Cell<u128>,
-    /// See [`Standing::replaces`].
-    replaces: Cell<u128>,
+    calls: Calls,
+    /// For each ordinal that is asked: why it did not answer last time.
+    failures: Vec<String>,
 }
 
 impl Discovery {
-    /// Checks the options, and completes them for a member with `discover`. `None` for other members.
-    pub(crate) fn configure(options: &mut MemberOptions) -> Result<Option<Discovery>, StartError> {
-        let Some(roster) = options.roster().map_err(StartError::other)? else {
-            return Ok(None);
+    pub(super) fn new(options: &MemberOptions, roster: Roster, calls: Calls) -> Discovery {
+        // Name servers remember that a name does not exist, so asking for unwanted ones would delay growth.
+        let asked = match roster.is_listed {
+            true => roster.members.len(),
+            false => roster.size.max(roster.own + 1),
         };
-        if options.etcd.identity.is_some() {
-            return Err(StartError::other(
-                "discover does not work with etcd's flags; set it after the migration",
-            ));
-        }
-        if roster.size % 2 == 0 {
-            tracing::warn!(
-                "cluster-size is {}: an even number of members survives no more failures than one member less",
-                roster.size
-            );
-        }
-        options.advertise_peer = Some(roster.members[roster.own].address.clone());
-        // Only the lobby founds.
-        options.bootstrap = false;
-        let token = options.cluster_token.clone();
-        Ok(Some(Discovery {
+        Discovery {
             roster,
-            token,
+            token: options.cluster_token.clone(),
             pace: options.pace(),
-            uuid: Cell::new(0),
-            replaces: Cell::new(0),
-        }))
+            calls,
+            failures: vec![String::new(); asked],
+        }
+    }
+
+    fn address(&self, ordinal: usize) -> String {
+        self.roster.members[ordinal].address.to_string()
     }
 
     /// The peer addresses of all other members of the roster.
-    pub(crate) fn others(&self) -> Vec<String> {
-        let members = self.roster.members.iter().enumerate();
-        let others = members.filter(|(ordinal, _)| *ordinal != self.roster.own);
-        others.map(|(_, member)| member.address.to_string()).collect()
+    pub(super) fn others(&self) -> Vec<String> {
+        let others = (0..self.roster.members.len()).filter(|ordinal| *ordinal != self.roster.own);
+        others.map(|ordinal| self.address(ordinal)).collect()
     }
 
-    pub(crate) fn wanted(&self) -> Wanted {
+    pub(super) fn wanted(&self, data_dir: &Path) -> Wanted {
         let names = self.roster.members.iter().map(|member| member.name.clone());
-        Wanted::new(names.collect(), self.roster.size).replacing(self.replaces.get())
+        Wanted::new(names.collect(), self.roster.size).replacing(REPLACES.read(data_dir).unwrap_or(0))
     }
 
-    pub(super) fn survey(&self, calls: Calls) -> Survey<'_> {
-        Survey::new(&self.token, &self.roster, calls)
-    }
-
-    /// Takes the UUID in the identity with which the member starts, and that of the cluster that its own replaces.
-    pub(super) fn start_with(&self, uuid: u128, replaces: u128) {
-        self.uuid.set(uuid);
-        self.replaces.set(replaces);
-    }
-
-    /// Waits until the started member may serve clients. Fails if it ends or is stopped first.
-    pub(crate) async fn formed(
-        &self,
-        lobby: &Lobby,
-        calls: Calls,
-        member: &Member,
-        stopped: &watch::Receiver<bool>,
-        report: Report<'_>,
-    ) -> Result<(), End> {
-        let (wanted, mut stopped) = (self.wanted(), stopped.clone());
-        let formed = async {
-            loop {
-                let status = member.handle.status();
-                if is_formed(&wanted, &status) {
-                    break;
-                }
-                lobby.wait_for(&advice::not_formed(&wanted, &status), report);
-                tokio::time::sleep(POLL).await;
-            }
-        };
-        tokio::select! {
-            () = formed => Ok(()),
-            // Admissions wait for answers of the replica, which the threads of the client port deliver later on.
-            () = member.port.pending().dispatch(0) => unreachable!("the dispatcher does not end"),
-            () = self.removal(calls, &member.handle) => Err(End::Removed),
-            _ = stopped.wait_for(|stopped| *stopped) => Err(End::Stopped),
-            end = member.ended() => Err(end),
+    /// Asks all others at once. The result has the standings by ordinal, with `own` in its place.
+    pub(super) async fn survey(&mut self, request: SurveyRequest, own: Standing) -> Vec<Option<Standing>> {
+        self.include(own.wanted.len());
+        let mut questions = JoinSet::new();
+        for ordinal in (0..self.failures.len()).filter(|ordinal| *ordinal != self.roster.own) {
+            let (calls, peer) = (self.calls.clone(), self.roster.members[ordinal].clone());
+            questions.spawn(async move {
+                let answer = standing_of(&calls, &peer.name, &peer.address.to_string(), request).await;
+                (ordinal, answer)
+            });
         }
+        let mut answers = vec![None; self.failures.len()];
+        answers[self.roster.own] = Some(own);
+        for (ordinal, answer) in questions.join_all().await {
+            match answer {
+                Ok(standing) => {
+                    self.include(standing.wanted.len());
+                    answers[ordinal] = Some(standing);
+                }
+                Err(status) => status.message().clone_into(&mut self.failures[ordinal]),
+            }
+        }
+        answers
+    }
+
+    /// The cluster may have grown beyond the size in this member's settings.
+    fn include(&mut self, size: usize) {
+        let asked = size.clamp(self.failures.len(), self.roster.members.len());
+        self.failures.resize(asked, String::new());
+    }
+
+    /// The history that the leader has applied; an empty one if it does not tell.
+    pub(super) async fn history(&self, leader: usize, uuid: u128) -> History {
+        // An empty history differs from no other.
+        let mut own = Witness::default();
+        own.history.uuid = uuid;
+        let question = |channel| exchange(channel, own);
+        let answer = ask_once(&self.calls, &self.address(leader), ANSWER_TIMEOUT, question).await;
+        answer.unwrap_or_default().history
+    }
+
+    /// Asks the leader to admit this member with a new data directory.
+    pub(super) async fn admission(
+        &self,
+        leader: usize,
+        uuid: u128,
+        incarnation: u128,
+    ) -> Result<Invitation, Status> {
+        let request = Request::new(AdmitRequest {
+            cluster_uuid: uuid.to_be_bytes().to_vec().into(),
+            cluster_token: self.token.clone(),
+            name: self.roster.members[self.roster.own].name.clone(),
+            peer_address: self.address(self.roster.own),
+            incarnation: incarnation.to_be_bytes().to_vec().into(),
+        });
+        let question = |channel| unary::<AdmitResponse>(channel, "/kvorum.v1.PeerDiscovery/Admit", request);
+        let timeout = ADMISSION_TIMEOUT + ANSWER_TIMEOUT;
+        let answer = ask_once(&self.calls, &self.address(leader), timeout, question).await?;
+        Ok(Invitation {
+            member: answer.get_ref().member_id,
+            token_hash: number(&answer.get_ref().token_hash),
+            cluster_uuid: uuid,
+            is_for_own_address: true,
+        })
     }
 
     /// Returns if the cluster has removed this running member. Its peers may all have been replaced since, and then cannot tell it
-    /// through Raft's connections.
-    pub(crate) async fn removal(&self, calls: Calls, handle: &ReplicaHandle) {
-        let mut survey = self.survey(calls);
-        let (wanted, mut is_told) = (self.wanted(), false);
+    /// through Raft's connections. `uuid` is the one in its identity.
+    pub(super) async fn removal(mut self, handle: ReplicaHandle, wanted: Arc<Wanted>, uuid: u128) {
+        let mut is_told = false;
         loop {
             tokio::time::sleep(self.pace.of(RUNNING_PAUSE)).await;
             let status = handle.status();
@@ -131,12 +171,12 @@ impl Discovery {
                 is_told = false;
                 continue;
             }
-            let own = Standing::of(&status, &wanted, &self.token, self.uuid.get(), 0);
+            let own = Standing::of(&status, &wanted, &self.token, uuid, 0);
             let request = SurveyRequest {
                 member_id: status.id,
                 is_forced: false,
             };
-            let answers = survey.ask(request, own).await;
+            let answers = self.survey(request, own).await;
             if next(self.roster.own, &answers) == Step::Retire {
                 return;
             }
@@ -146,6 +186,26 @@ impl Discovery {
             }
         }
     }
+}
+
+/// Asks the member `name` for its standing.
+pub(super) async fn standing_of(
+    calls: &Calls,
+    name: &str,
+    address: &str,
+    request: SurveyRequest,
+) -> Result<Standing, Status> {
+    let question = |channel| unary(channel, "/kvorum.v1.PeerDiscovery/Survey", Request::new(request));
+    let response: Response<SurveyResponse> = ask_once(calls, address, ANSWER_TIMEOUT, question).await?;
+    let (metadata, answer, _) = response.into_parts();
+    // A stale name may lead to another member, whose answer must not count twice.
+    if answer.name != name {
+        return Err(Status::unavailable(format!(
+            "{} answers at {address}",
+            answer.name
+        )));
+    }
+    Ok(decode(answer, &metadata))
 }
 
 /// Notes in the data directory that the cluster has removed this member, if its own log agrees. Otherwise a peer tells it at its next start.

@@ -45,7 +45,8 @@ pub(super) struct Caller {
     pub(super) addresses: Vec<String>,
 }
 
-/// Who has called at the peer port.
+/// Who has called at the peer port. The options of a member that has lost its data need not list any peer, but the running members of
+/// its cluster keep trying to connect to it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) enum Calling {
     /// The member has not listened.
@@ -111,7 +112,7 @@ pub(super) enum Answer {
     OtherCluster,
 }
 
-/// The place that `member add` or `member replace` has made for a member of this name.
+/// The place that a cluster has made for a member of this name, at an operator's request or at the member's own.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Invitation {
     pub(super) member: u64,

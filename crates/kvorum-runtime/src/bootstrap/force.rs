@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 
 use kvorum_api::activity::now_ms;
 use kvorum_model::MemberRecord;
-use kvorum_mvcc::lsm;
 use kvorum_node::discovery::Content;
 use kvorum_node::recovery::sole_voter_write_at;
 use kvorum_options::MemberOptions;
@@ -22,10 +21,9 @@ use crate::bootstrap::peer_port::Found;
 use crate::bootstrap::restore::survivor::copy;
 use crate::bootstrap::{adoption, site_advice};
 use crate::directory::recovery::apply_log;
-use crate::directory::recovery::recover;
 use crate::directory::{Directory, is_initialized, others, yielded};
 use crate::ending::{ServeError, StartError};
-use crate::member::node_options::node_options;
+use crate::member::stored;
 use crate::peers::dial::await_names;
 
 /// While this file exists, the flag has no effect. A start without the flag removes it.
@@ -48,10 +46,7 @@ pub(crate) fn rearm(options: &MemberOptions) {
 /// The directory cannot be used, or it is one of etcd whose cluster still works.
 pub(crate) fn run(options: &MemberOptions, context: &mut StartContext<'_>) -> Result<(), ServeError> {
     let used = options.data_dir.join(USED);
-    let unusable = |why: String| StartError::Directory {
-        dir: options.data_dir.clone(),
-        why,
-    };
+    let unusable = |why: String| StartError::directory(options, why);
     let again = format!(
         "remove the flag; to make it act, delete {} and start again",
         used.display()
@@ -91,17 +86,7 @@ fn force(options: &MemberOptions, context: &mut StartContext<'_>) -> Result<Opti
     context.close_client_ports();
     let mut directory = Directory::open(options)?;
     let identity = directory.identity.clone();
-    let machine_options = kvorum_mvcc::Options {
-        skip: options.skip_entries.iter().copied().collect(),
-        ..kvorum_mvcc::Options::default()
-    };
-    let node_options = node_options(options, &identity, 0)?;
-    let (mut replica, damage) = recover(
-        &mut directory,
-        node_options,
-        &lsm::Options::default(),
-        machine_options,
-    )?;
+    let (mut replica, damage) = stored::open(options, &mut directory, 0)?;
     let raft = replica.node.raft();
     let (configuration, write, commit) = (
         raft.latest_configuration().clone(),
@@ -261,7 +246,7 @@ fn find_cluster(
         if present.len() > 1 && configuration.has_quorum(|id| present.contains(&id)) {
             cause.get_or_insert("a majority of the members is running".to_owned());
         }
-        context.unless_stopped(async { tokio::time::sleep(PAUSE).await })?;
+        context.pause(PAUSE)?;
     }
     context.peer_port.announce_force(cause.is_none());
     Ok(cause)

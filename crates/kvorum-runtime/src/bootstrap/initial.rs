@@ -1,19 +1,24 @@
-//! The identity of an initial member, which follows from its options.
+//! The identity and the data of an initial member, which follow from its options.
+
+use std::time::{Duration, Instant};
 
 use kvorum_node::peers::BootstrapRefusals;
 use kvorum_options::MemberOptions;
 
 use super::context::StartContext;
+use super::restore::{self, Backup, RestoreOptions, RestoreReport, Source};
 use crate::directory::identity::{Identity, configured_member_id, configured_token_hash};
-use crate::directory::{incarnation, others};
+use crate::directory::others;
 use crate::ending::StartError;
 use crate::peers::handshake::own_hello;
 use crate::peers::refusals::{Ground, forbids};
 
 /// What an initial member tells its callers before it begins.
 pub(super) const ASKING: &str = "this member is new, and is asking its peers whether it has run before";
+/// The interval at which a restore logs its progress.
+const REPORT_INTERVAL: Duration = Duration::from_secs(3);
 
-pub(super) fn identity(options: &MemberOptions) -> Result<Identity, StartError> {
+pub(super) fn identity(options: &MemberOptions, incarnation: u128) -> Identity {
     let token = &options.cluster_token;
     let mut initial_members: Vec<u64> = options
         .initial_members()
@@ -21,16 +26,71 @@ pub(super) fn identity(options: &MemberOptions) -> Result<Identity, StartError> 
         .map(|initial_member| configured_member_id(options, token, &initial_member.name))
         .collect();
     initial_members.sort_unstable();
-    Ok(Identity {
+    Identity {
         member: configured_member_id(options, token, &options.name),
         name: options.name.clone(),
         token: token.clone(),
         token_hash: configured_token_hash(options, token, &initial_members),
         cluster_uuid: 0,
-        incarnation: incarnation()?,
+        incarnation,
         initial_members,
         started: false,
-    })
+    }
+}
+
+/// Creates the data directory from the initial snapshot, or else from the initial backup.
+pub(super) fn restore_initial_data(options: &MemberOptions) -> Result<(), StartError> {
+    let formation = &options.formation;
+    let how = RestoreOptions {
+        bump_revision: formation.initial_revision_bump as u64,
+        ..RestoreOptions::default()
+    };
+    let from_backup = || -> Result<RestoreReport, restore::Error> {
+        let archive = restore::open_backup(&formation.initial_backup, options.backup.key_file.as_deref())?;
+        let backup = Backup::new(&archive, formation.initial_backup_at)?;
+        backup.notes().iter().for_each(|note| tracing::warn!("{note}"));
+        restore_logged(options, Source::Backup(&backup), &how)
+    };
+    let (source, restored) = match &formation.initial_snapshot {
+        Some(path) => (
+            format!("initial-snapshot {}", path.display()),
+            restore_logged(options, Source::Path(path), &how),
+        ),
+        None => (
+            format!("initial-backup {}", formation.initial_backup),
+            from_backup(),
+        ),
+    };
+    let report = restored.map_err(|error| StartError::Other(format!("{source}: {error}")))?;
+    if let Some(moment) = report.moment {
+        tracing::info!("restored {moment} from the backup");
+    } else if how.bump_revision == 0 {
+        tracing::warn!(
+            "the revision goes back to that of the snapshot; restart all clients that watch or cache keys, such as \
+             Kubernetes API servers and Patroni"
+        );
+    }
+    let (revision, keys) = (report.restored.revision, report.restored.keys);
+    tracing::info!(revision, keys, "bootstrapping a cluster from {source}");
+    Ok(())
+}
+
+/// Restores `source` in place of any interrupted attempt, with the progress and the warnings in the log.
+pub(super) fn restore_logged(
+    options: &MemberOptions,
+    source: Source<'_>,
+    how: &RestoreOptions,
+) -> Result<RestoreReport, restore::Error> {
+    restore::discard_partial(&options.data_dir);
+    let mut logged_at = Instant::now();
+    let report = restore::restore_from(options, source, how, &mut |step, bytes, total| {
+        if logged_at.elapsed() >= REPORT_INTERVAL {
+            logged_at = Instant::now();
+            tracing::info!(bytes, total = (total > 0).then_some(total), "{step}");
+        }
+    })?;
+    report.notes.iter().for_each(|note| tracing::warn!("{note}"));
+    Ok(report)
 }
 
 /// Detects data loss when an initial member starts with an empty directory. Asks the other initial members whether this

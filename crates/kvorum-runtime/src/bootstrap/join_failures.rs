@@ -20,14 +20,19 @@ impl JoinFailures {
 
 impl fmt::Display for JoinFailures {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut reasons: Vec<&str> = Vec::new();
-        for reason in self.0.values().map(String::as_str) {
-            if !reasons.contains(&reason) {
-                reasons.push(reason);
-            }
-        }
-        f.write_str(&reasons.join("; also: "))
+        f.write_str(&each_once(self.0.values()))
     }
+}
+
+/// Joins the reasons into one line, without repetitions.
+pub(super) fn each_once<'a>(reasons: impl Iterator<Item = &'a String>) -> String {
+    let mut distinct: Vec<&str> = Vec::new();
+    for reason in reasons.map(String::as_str) {
+        if !reason.is_empty() && !distinct.contains(&reason) {
+            distinct.push(reason);
+        }
+    }
+    distinct.join("; also: ")
 }
 
 #[cfg(test)]

@@ -81,7 +81,7 @@ async fn ask_all(options: &MemberOptions, calls: &Calls) -> Vec<InitialMember> {
 }
 
 async fn ask(calls: &Calls, address: &Address, own: &str) -> Result<String, Status> {
-    let name = introduce(calls, &address.to_string(), own, 0).await?.name;
+    let name = introduce(calls, &address.to_string(), own).await?.name;
     check_name("its name", &name).map_err(|error| Status::unavailable(error.to_string()))?;
     Ok(name)
 }

@@ -6,15 +6,17 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_api::grpc::routes::{Answering, Rest, RoutesBuilder};
+use kvorum_api::grpc::routes::{Answering, Rest, Routes, RoutesBuilder};
 use kvorum_api::grpc::service::{Answer, Service};
 use kvorum_port::http::{HttpLimits, HttpServer, Phase};
 use kvorum_port::plain;
+use kvorum_port::sockets::Socket;
 use kvorum_proto::Outcome;
 use kvorum_proto::current::{Adoption, Frame, Hello, IntroduceRequest, IntroduceResponse};
 use kvorum_raft::MEMBERS_MAX;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
+use tonic::transport::Channel;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::ending::StartError;
@@ -24,7 +26,7 @@ use crate::peers::older;
 use crate::peers::service::FrameStream;
 
 /// How long to wait for the response of one member.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The peer service of a starting member. Clones share the introduction.
 #[derive(Clone)]
@@ -115,7 +117,7 @@ impl PeerPort {
         match send(&calls, &address, request).await {
             Ok(answer) => Found::Kvorum(answer),
             Err(_) if calls.is_etcd_at(&address).await => Found::Etcd,
-            Err(status) => Found::Nothing(explained(status).message().to_owned()),
+            Err(status) => Found::Nothing(status.message().to_owned()),
         }
     }
 
@@ -140,19 +142,12 @@ impl PeerPort {
         // Clients may share this port, and would take "unimplemented" or 404 for a final answer.
         let (for_grpc, for_rest) = (self.clone(), self.clone());
         let routes = for_peers
-            .otherwise(move || Outcome::NotApplied.mark(Status::unavailable(for_grpc.why())))
+            .otherwise(move || Outcome::NotApplied.mark(Status::unavailable(for_grpc.why_for_clients())))
             .rest(|_| for_rest)
             .build();
-        let (phase, _) = watch::channel(Phase::Serving);
-        let mut sockets = vec![(socket, routes.clone())];
         // Peers may know any of the addresses in `--listen-peer-urls`.
-        for further in listeners.peers.iter().skip(1) {
-            sockets.push((further.once_more().map_err(StartError::other)?, routes.clone()));
-        }
-        HttpServer::start(sockets, HttpLimits::default(), 1, phase, |_| {
-            std::future::pending()
-        })
-        .map_err(StartError::other)
+        let sockets = std::iter::once(&socket).chain(listeners.peers.iter().skip(1));
+        serve(sockets.map(|socket| (socket, routes.clone())))
     }
 
     async fn note(&self, calls: Request<Streaming<Frame>>) -> Result<Response<FrameStream>, Status> {
@@ -165,8 +160,20 @@ impl PeerPort {
         self.not_yet()
     }
 
-    fn why(&self) -> String {
+    pub(super) fn why(&self) -> String {
         self.why.lock().expect("no panic while held").clone()
+    }
+
+    /// The reason, with a placeholder for the endpoint of each command that only a serving member accepts. Otherwise the
+    /// command line would complete the advice with this member's endpoint.
+    pub(super) fn why_for_clients(&self) -> String {
+        let needs_cluster =
+            |part: &str| part.starts_with("kvorum member ") || part.starts_with("kvorum cluster resize ");
+        let directed = |part: &str| match needs_cluster(part) {
+            true => format!("{part} --endpoints OTHER_MEMBER"),
+            false => part.to_owned(),
+        };
+        Vec::from_iter(self.why().split('`').map(directed)).join("`")
     }
 
     fn not_yet<T>(&self) -> Result<Response<T>, Status> {
@@ -206,23 +213,56 @@ impl PeerPort {
     }
 }
 
+/// A waiting member is alive: a restart would not end its wait.
 impl Rest for PeerPort {
-    fn call(&self, _: http::Request<hyper::body::Incoming>) -> Answering {
-        Box::pin(std::future::ready(plain(503, format!("{}\n", self.why()))))
+    fn call(&self, request: http::Request<hyper::body::Incoming>) -> Answering {
+        let response = match request.uri().path().trim_end_matches('/') {
+            "/livez" => plain(200, "ok\n"),
+            // Alerts must fire if all members wait.
+            "/metrics" => plain(
+                200,
+                "# TYPE etcd_server_has_leader gauge\netcd_server_has_leader 0\n",
+            ),
+            _ => plain(503, self.why() + "\n"),
+        };
+        Box::pin(std::future::ready(response))
     }
 }
 
-/// Asks the member at `address` to introduce itself. `member_id` is the caller's, or 0.
-pub(crate) async fn introduce(
+/// Serves duplicates of the sockets, so that the running member can take the originals.
+pub(super) fn serve<'a>(
+    sockets: impl Iterator<Item = (&'a Socket, Routes)>,
+) -> Result<HttpServer, StartError> {
+    let mut duplicates = Vec::new();
+    for (socket, routes) in sockets {
+        duplicates.push((socket.once_more().map_err(StartError::other)?, routes));
+    }
+    let phase = watch::Sender::new(Phase::Serving);
+    HttpServer::start(duplicates, HttpLimits::default(), 1, phase, |_| {
+        std::future::pending()
+    })
+    .map_err(StartError::other)
+}
+
+/// Connects to `address`, and asks one question within `timeout`.
+pub(super) async fn ask_once<T, Asked: Future<Output = Result<T, Status>>>(
     calls: &Calls,
     address: &str,
-    name: &str,
-    member_id: u64,
-) -> Result<IntroduceResponse, Status> {
+    timeout: Duration,
+    question: impl FnOnce(Channel) -> Asked,
+) -> Result<T, Status> {
+    let asked = async { question(calls.channel(address).await?).await };
+    let answer = tokio::time::timeout(timeout, asked).await;
+    answer
+        .map_err(|_| timed_out(address, "timed out"))?
+        .map_err(explained)
+}
+
+/// Asks the member at `address` to introduce itself. `name` is the caller's.
+pub(crate) async fn introduce(calls: &Calls, address: &str, name: &str) -> Result<IntroduceResponse, Status> {
     let request = IntroduceRequest {
         name: name.to_owned(),
-        member_id,
-        adoption_report: Bytes::new(),
+        ..IntroduceRequest::default()
     };
     send(calls, address, request).await
 }
@@ -230,16 +270,8 @@ pub(crate) async fn introduce(
 async fn send(calls: &Calls, address: &str, request: IntroduceRequest) -> Result<IntroduceResponse, Status> {
     let mut request = Request::new(request);
     *request.metadata_mut() = older::adoption_headers(&request.get_ref().adoption_report);
-    let question = async {
-        unary(
-            calls.channel(address).await?,
-            "/kvorum.v1.Peer/Introduce",
-            request,
-        )
-        .await
-    };
-    let response = tokio::time::timeout(ANSWER_TIMEOUT, question).await;
-    let response: Response<IntroduceResponse> = response.map_err(|_| timed_out(address, "no answer"))??;
+    let question = |channel| unary(channel, "/kvorum.v1.Peer/Introduce", request);
+    let response: Response<IntroduceResponse> = ask_once(calls, address, ANSWER_TIMEOUT, question).await?;
 
     let (headers, mut answer, _) = response.into_parts();
     older::complete_adoption(&mut answer.adoption_report, &headers);

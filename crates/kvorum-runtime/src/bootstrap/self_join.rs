@@ -1,5 +1,5 @@
 //! Joins a running cluster without an administrator. The new member sends a join request to the client port of a
-//! running member, or to a peer port that [`super::running_cluster`] found.
+//! running member, or to the peer port of a [`Caller`].
 //!
 //! The request carries the incarnation, the random ID of the new data directory. A member with a new name is added as a
 //! learner and promoted once it has caught up. If an unreachable member has the same name, the new member replaces it.
@@ -19,12 +19,11 @@ use kvorum_options::join_token::{JoinToken, NoJoinToken};
 use kvorum_options::{Address, MemberOptions};
 use kvorum_proto::kvorum::v1::kvorum_client::KvorumClient;
 use kvorum_proto::kvorum::v1::{JoinRequest, JoinResponse, PeerJoinRequest};
-use tokio::sync::watch;
 use tonic::transport::Endpoint;
 use tonic::{Code, Response, Status};
 
+use super::evidence::{Caller, Invitation};
 use super::join_failures::JoinFailures;
-use crate::directory::identity::Identity;
 use crate::ending::StartError;
 use crate::peers::dial::{Calls, explained, speaks_tls};
 use crate::peers::handshake::encode;
@@ -40,22 +39,11 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An address that a member sends its join request to.
 #[derive(Debug)]
-pub(crate) enum JoinEndpoint {
+enum JoinEndpoint {
     /// A client port.
     Client(Address),
     /// A peer port.
     Peer(String),
-}
-
-impl JoinEndpoint {
-    /// The endpoints to try: first the client ports in `options.join_through`, then the peer addresses in `callers`
-    /// (found by [`super::running_cluster`]).
-    pub(crate) fn all(options: &MemberOptions, callers: Vec<String>) -> Vec<JoinEndpoint> {
-        let configured = options.join_through.iter().cloned().map(JoinEndpoint::Client);
-        configured
-            .chain(callers.into_iter().map(JoinEndpoint::Peer))
-            .collect()
-    }
 }
 
 impl fmt::Display for JoinEndpoint {
@@ -67,31 +55,40 @@ impl fmt::Display for JoinEndpoint {
     }
 }
 
-/// Sends join requests to the endpoints in turn until a member accepts one.
+/// Sends join requests to the client ports in `--join-through` and to the `caller` in turn, until a member accepts one.
 ///
 /// # Errors
 /// - `Refused` if every endpoint has returned a permanent error.
 /// - `NotJoined` if the join timeout expires.
-/// - `Stopped` if `stopped` becomes true.
 /// - `Other` if the join token file cannot be read or contains no valid token.
-pub(crate) async fn join(
+pub(super) async fn join(
     options: &MemberOptions,
     calls: &Calls,
     incarnation: u128,
-    join_endpoints: &[JoinEndpoint],
-    stopped: &watch::Receiver<bool>,
-) -> Result<Identity, StartError> {
+    caller: Option<&Caller>,
+) -> Result<Invitation, StartError> {
     let joiner = Joiner {
         options,
         calls,
         incarnation,
         token: token_of(options)?,
     };
-    let mut stopped = stopped.clone();
-    tokio::select! {
-        joined = joiner.until_joined(join_endpoints) => joined,
-        _ = stopped.wait_for(|stopped| *stopped) => Err(StartError::Stopped),
+    let mut endpoints: Vec<_> = options
+        .join_through
+        .iter()
+        .cloned()
+        .map(JoinEndpoint::Client)
+        .collect();
+    if let Some(caller) = caller {
+        tracing::warn!(
+            "member {} of a running cluster expects this member at {}, but the data directory is empty: \
+             this member lost its data; rejoining that cluster instead of starting a new one",
+            caller.name,
+            options.peer_address()
+        );
+        endpoints.extend(caller.addresses.iter().cloned().map(JoinEndpoint::Peer));
     }
+    joiner.until_joined(&endpoints).await
 }
 
 /// The configured join token. `join_token_file` takes precedence over `join_token`.
@@ -119,7 +116,7 @@ struct Joiner<'a> {
 }
 
 impl Joiner<'_> {
-    async fn until_joined(&self, join_endpoints: &[JoinEndpoint]) -> Result<Identity, StartError> {
+    async fn until_joined(&self, join_endpoints: &[JoinEndpoint]) -> Result<Invitation, StartError> {
         let join_timeout = self.options.join_timeout;
         let deadline = Instant::now() + join_timeout;
         let mut pause = BACKOFF.0;
@@ -131,9 +128,9 @@ impl Joiner<'_> {
                 continue;
             }
             let status = match self.request_join(through).await {
-                Ok(identity) => {
-                    tracing::info!(member = %format_args!("{:016x}", identity.member), "joined through {through}");
-                    return Ok(identity);
+                Ok(invitation) => {
+                    tracing::info!(member = %format_args!("{:016x}", invitation.member), "joined through {through}");
+                    return Ok(invitation);
                 }
                 Err(status) => explained(status),
             };
@@ -158,7 +155,7 @@ impl Joiner<'_> {
         unreachable!("the list of addresses is not empty, so the cycle does not end")
     }
 
-    async fn request_join(&self, through: &JoinEndpoint) -> Result<Identity, Status> {
+    async fn request_join(&self, through: &JoinEndpoint) -> Result<Invitation, Status> {
         let slow = |_| Status::unavailable(format!("{through} does not answer"));
         let answer = tokio::time::timeout(ANSWER_TIMEOUT, self.ask_to_join(through));
         let answer = answer.await.map_err(slow)??;
@@ -187,15 +184,11 @@ impl Joiner<'_> {
                     ))
                 }
                 Ok(hello) if hello.to == id && id != 0 => {
-                    return Ok(Identity {
+                    return Ok(Invitation {
                         member: id,
-                        name: self.options.name.clone(),
-                        token: self.options.cluster_token.clone(),
                         token_hash: hello.token_hash,
                         cluster_uuid: hello.cluster_uuid,
-                        incarnation: self.incarnation,
-                        initial_members: Vec::new(),
-                        started: false,
+                        is_for_own_address: true,
                     });
                 }
                 Ok(_) => Status::unavailable(format!("{address} does not know of this member yet")),

@@ -1,12 +1,12 @@
-//! The waiting state, through which every start passes. It carries out what [`origin`] decides, until the data directory has an
-//! identity with which the member can start.
+//! The waiting state, through which every start passes. It carries out what [`origin`] decides, until the member has
+//! data with which it can start.
 //!
 //! Each round reads the directory, asks the questions that the decision has, and then acts or waits. A disk may be mounted during the
 //! questions, so the member looks at its directory again before it acts.
 
 mod advice;
+mod founded_file;
 mod inquiry;
-mod lobby;
 mod questions;
 mod rejoin;
 pub(super) mod volume;
@@ -16,24 +16,22 @@ use std::time::{Duration, Instant};
 use kvorum_node::discovery::{self, Holding};
 use kvorum_node::history::History;
 use kvorum_options::MemberOptions;
+use kvorum_wal::RealDisk;
 
 use self::inquiry::Inquiry;
-pub(super) use self::lobby::Lobby;
 use self::volume::Volume;
 use super::context::StartContext;
 use super::discovery::Discovery;
-use super::discovery::survey::Survey;
-use super::evidence::{Backup, Caller, Calling, Evidence, OnDisk, Peer, Wish};
-use super::initial::ASKING;
+use super::evidence::{Backup, Caller, Calling, Evidence, Invitation, OnDisk, Peer, Wish};
 use super::origin::{self, Obstacle, Origin, Step};
-use super::self_join::{self, JoinEndpoint};
-use super::{names, standby};
+use super::{adoption, initial, names, self_join, standby};
+use crate::directory::fence::fence;
 use crate::directory::identity::Identity;
+use crate::directory::notes::REPLACES;
 use crate::directory::placement::refuse_nested_cluster;
-use crate::directory::{aside, incarnation};
+use crate::directory::{Directory, aside, incarnation};
 use crate::ending::StartError;
-use crate::member::Member;
-use crate::member::availability::Availability;
+use crate::member::Recovered;
 use crate::participant::{Participant, Settled};
 
 /// The pause between two rounds.
@@ -45,16 +43,21 @@ const GRACE_PAUSE: Duration = Duration::from_millis(50);
 /// Files that have changed must rest this long before a waiting member uses them: somebody may still be copying.
 const REST: Duration = Duration::from_secs(2);
 
-/// Tells a supervisor how the member is.
-pub(super) type Report<'a> = &'a mut dyn FnMut(&Availability);
+/// What a member starts with.
+pub(super) struct Obtained {
+    pub(super) recovered: Recovered,
+    /// Whether the data comes from a directory of etcd.
+    pub(super) is_adopted: bool,
+    /// The questions of a member that began without data, and that a silent peer may still stop.
+    pub(super) open_inquiry: Option<Inquiry>,
+}
 
 /// What a starting member keeps from round to round.
-pub(super) struct Waiting<'a> {
+pub(super) struct Waiting<'a, 'c> {
+    context: &'a mut StartContext<'c>,
+    participant: &'a Participant,
+    discovery: Option<Discovery>,
     evidence: Evidence,
-    lobby: Lobby,
-    participant: Participant,
-    discovery: Option<&'a Discovery>,
-    survey: Option<Survey<'a>>,
     /// The last questions of a member without `--discover`.
     inquiry: Option<Inquiry>,
     /// The answers that [outlast silence](Peer::outlasts_silence).
@@ -63,8 +66,6 @@ pub(super) struct Waiting<'a> {
     backup: Option<(Backup, Instant)>,
     /// The ID that a new data directory gets.
     incarnation: u128,
-    /// What is wrong with the log, once a start has failed on it.
-    damage: Option<String>,
     /// Since when only silent peers keep the member from bootstrapping.
     grace_since: Instant,
 }
@@ -80,60 +81,85 @@ enum Round {
     Disturbed,
 }
 
-impl<'a> Waiting<'a> {
+impl<'a, 'c> Waiting<'a, 'c> {
     pub(super) fn new(
         options: &MemberOptions,
-        discovery: Option<&'a Discovery>,
-        participant: Participant,
-        context: &StartContext<'_>,
-    ) -> Result<Waiting<'a>, StartError> {
-        let survey = discovery.map(|discovery| discovery.survey(context.calls.clone()));
-        let roster = survey.as_ref().map(|survey| survey.roster);
+        discovery: Option<Discovery>,
+        participant: &'a Participant,
+        context: &'a mut StartContext<'c>,
+    ) -> Result<Self, StartError> {
         Ok(Waiting {
-            evidence: Evidence::of(options, roster.map(|roster| roster.own)),
-            lobby: Lobby::new(options, roster, context.peer_port.clone()),
+            context,
             participant,
+            evidence: Evidence::of(options, discovery.as_ref().map(|discovery| discovery.roster.own)),
             discovery,
-            survey,
             inquiry: None,
             witnesses: Vec::new(),
             backup: None,
             incarnation: incarnation()?,
-            damage: None,
             grace_since: Instant::now(),
         })
     }
 
-    /// Waits without a time limit. Returns true when the data directory has an identity with which the member can start, and false
-    /// if the files have changed, so that the caller must look at them again.
+    /// Waits without a time limit.
     ///
     /// # Errors
     /// The directory or the initial data cannot be used, the member may not wait, or it is asked to stop.
-    pub(super) fn obtain_identity(
+    pub(super) fn run(mut self, options: &mut MemberOptions) -> Result<Obtained, StartError> {
+        let mut damage = None;
+        loop {
+            let is_adopted = is_of_etcd(options);
+            if is_adopted {
+                adoption::run(options, self.context)?;
+            } else if !self.obtain_identity(options, damage.take())? {
+                continue;
+            }
+
+            let directory = Directory::open(options)?;
+            if directory.identity.started {
+                // Also if this start fails: the operator may try etcd next.
+                fence(options);
+            } else if !directory.identity.initial_members.is_empty() && !options.may_wait() {
+                initial::ask_peers(options, &directory.identity, self.context)?;
+            }
+            match Recovered::open(options, directory) {
+                Ok(recovered) => {
+                    let was_empty = matches!(self.evidence.on_disk, OnDisk::Nothing | OnDisk::Unused);
+                    return Ok(Obtained {
+                        recovered,
+                        is_adopted,
+                        open_inquiry: self.inquiry.filter(|_| was_empty && !self.evidence.is_forced),
+                    });
+                }
+                Err(failure) if failure.is_log_damaged && options.may_wait() => {
+                    tracing::error!("{}", failure.error);
+                    damage = Some(failure.error.to_string());
+                }
+                Err(failure) => return Err(failure.error),
+            }
+        }
+    }
+
+    /// Returns true when the data directory has an identity with which the member can start, and false if its files have changed.
+    fn obtain_identity(
         &mut self,
         options: &mut MemberOptions,
-        context: &mut StartContext<'_>,
-        report: Report<'_>,
+        damage: Option<String>,
     ) -> Result<bool, StartError> {
         if self.evidence.wish == Wish::Found && !options.data_dir.join("identity").exists() {
             // Opening would create the directory, which must not appear inside that of another member.
             refuse_nested_cluster(&options.data_dir).map_err(|why| StartError::directory(options, why))?;
         }
-        let opened_with = options.clone();
-        let mut volume = Volume::open(&opened_with)?;
-        volume.is_damaged = self.damage.is_some();
+        let mut volume = Volume::open(options)?;
+        volume.damage = damage;
         loop {
-            match self.round(&mut volume, options, context, report) {
+            match self.round(&mut volume, options) {
                 Ok(Round::Done) => break,
                 Ok(Round::Repeat) => {}
-                Ok(Round::Reopen) => {
-                    self.damage = None;
-                    return Ok(false);
-                }
+                Ok(Round::Reopen) => return Ok(false),
                 Ok(Round::Disturbed) => {
                     drop(volume);
-                    self.damage = None;
-                    context.unless_stopped(files_at_rest(options, &self.lobby, report))?;
+                    self.let_files_rest(options)?;
                     return Ok(false);
                 }
                 Err(error) => {
@@ -145,82 +171,55 @@ impl<'a> Waiting<'a> {
                 }
             }
         }
-        if let Some(discovery) = self.discovery {
+        if self.discovery.is_some() {
             volume.note_other(false)?;
-            volume.remember()?;
-            let uuid = volume
-                .identity
-                .as_ref()
-                .map_or(0, |identity| identity.cluster_uuid);
-            discovery.start_with(uuid, volume.replaces()?);
-            self.lobby.hold(volume.holding()?, volume.content(), false);
+            founded_file::write(options)?;
+            self.context
+                .lobby
+                .hold(volume.holding()?, volume.content(), false);
         }
         Ok(true)
     }
 
-    /// Takes the log as lost from now on.
-    pub(super) fn note_damage(&mut self, error: &StartError) {
-        tracing::error!("{error}");
-        self.damage = Some(error.to_string());
-    }
-
-    /// Ends the wait of a member that has started. Returns the lobby if it goes on telling clients why the member does not serve.
-    pub(super) fn finish(self, member: &Member, context: &StartContext<'_>) -> Option<Lobby> {
-        let is_initial =
-            member.is_voter() && matches!(self.evidence.on_disk, OnDisk::Nothing | OnDisk::Unused);
-        if let Some(inquiry) = self.inquiry.filter(|_| is_initial && !self.evidence.is_forced) {
-            context.runtime.spawn(questions::keep_asking(
-                inquiry,
-                member.handle.clone(),
-                context.restart.clone(),
-            ));
-        }
-        self.lobby.is_open().then_some(self.lobby)
-    }
-
-    fn round(
-        &mut self,
-        volume: &mut Volume<'_>,
-        options: &mut MemberOptions,
-        context: &mut StartContext<'_>,
-        report: Report<'_>,
-    ) -> Result<Round, StartError> {
-        self.look(volume, context)?;
+    fn round(&mut self, volume: &mut Volume, options: &mut MemberOptions) -> Result<Round, StartError> {
+        self.look(volume)?;
         if volume.has_changed() {
             return Ok(Round::Disturbed);
         }
-        self.evidence.successor = match self.participant.settle(&volume.claim, context.runtime.handle())? {
+        let runtime = self.context.runtime.handle();
+        self.evidence.successor = match self.participant.settle(&volume.claim, runtime)? {
             Settled::Proceed => None,
             Settled::Successor(uuid) => Some(uuid),
             Settled::Changed => return Ok(Round::Reopen),
             Settled::Disturbed => return Ok(Round::Disturbed),
-            Settled::Wait(why) => return self.wait(&why, volume, context, report),
+            Settled::Wait(why) => return self.wait(&why, volume),
         };
         loop {
             match origin::choose(&self.evidence) {
                 _ if volume.has_changed() => return Ok(Round::Disturbed),
-                Step::Ask(question) => self.ask(question, volume, context)?,
+                Step::Ask(question) => self.ask(question, volume)?,
                 Step::LearnNames => {
-                    options.initial_cluster = names::learn(options, context)?;
+                    options.initial_cluster = names::learn(options, self.context)?;
                     self.evidence.lacks_names = false;
                     return Ok(Round::Reopen);
                 }
                 Step::Discard => return volume.discard().map(|()| Round::Reopen),
                 Step::Retire => return volume.note_removal().map(|()| Round::Repeat),
-                Step::Take(origin) => return self.take(origin, volume, context, report),
-                Step::Wait(obstacle) => return self.wait_out(&obstacle, volume, context, report),
+                Step::Take(origin) => return self.take(origin, volume),
+                Step::Wait(obstacle) => return self.wait_out(&obstacle, volume),
                 Step::Refuse(refusal) => return Err(advice::refused(options, refusal)),
             }
         }
     }
 
     /// Renews the evidence that needs no question, forgets the last round's answers, and tells the peers what this member has.
-    fn look(&mut self, volume: &Volume<'_>, context: &mut StartContext<'_>) -> Result<(), StartError> {
+    fn look(&mut self, volume: &Volume) -> Result<(), StartError> {
         let evidence = &mut self.evidence;
-        evidence.on_disk = volume.on_disk(evidence.wish)?;
+        let lobby = &self.context.lobby;
+        evidence.on_disk = volume.on_disk(evidence.wish);
         evidence.lacks_names &= !matches!(evidence.on_disk, OnDisk::Member(1..) | OnDisk::Damaged(_));
         evidence.has_set_aside = !aside::list(volume.dir()).is_empty();
-        evidence.is_forced = self.lobby.is_forced();
+        evidence.is_forced = lobby.is_forced();
         evidence.peers = None;
         evidence.standings = None;
         evidence.backup = Backup::Unknown;
@@ -234,119 +233,95 @@ impl<'a> Waiting<'a> {
             OnDisk::Damaged(uuid) => Holding::Obsolete(uuid),
             _ => Holding::Nothing,
         };
-        self.lobby.hold(holding, volume.content(), evidence.has_set_aside);
-        if !self.lobby.is_open() {
+        lobby.hold(holding, volume.content(), evidence.has_set_aside);
+        if !lobby.is_open() {
             let why = match holding {
-                Holding::Nothing => ASKING,
+                Holding::Nothing => initial::ASKING,
                 _ => "this member is starting",
             };
-            context.answer_peers_with(why, self.participant.add_to(self.lobby.for_peers()))?;
+            let services = self.participant.add_to(lobby.for_peers());
+            self.context.answer_peers_with(why, services)?;
         }
         if self.discovery.is_some() {
             evidence.objection = match evidence.on_disk {
-                OnDisk::Damaged(_) => rejoin::objection(volume.options),
+                OnDisk::Damaged(_) => rejoin::objection(&volume.options),
                 _ => volume.objection(),
             };
-            self.lobby.open(&context.listeners)?;
+            self.context.open_lobby(&volume.options)?;
         }
         Ok(())
     }
 
-    fn take(
-        &mut self,
-        origin: Origin,
-        volume: &mut Volume<'_>,
-        context: &mut StartContext<'_>,
-        report: Report<'_>,
-    ) -> Result<Round, StartError> {
-        let options = volume.options;
+    fn take(&mut self, origin: Origin, volume: &mut Volume) -> Result<Round, StartError> {
         match origin {
             Origin::Own => {}
             Origin::Initial => {
-                if self.lobby.is_open() {
-                    self.lobby.wait_for("this member bootstraps the cluster", report);
+                if self.context.lobby.is_open() {
+                    self.context.lobby.wait_for("this member bootstraps the cluster");
                 }
                 volume.found(self.incarnation)?;
             }
             Origin::Standby => {
                 volume.vacate()?;
-                standby::copy_source(options, context)?;
+                standby::copy_source(&volume.options, self.context)?;
             }
             Origin::Announced(invitation) => {
-                let identity = Identity {
-                    member: invitation.member,
-                    name: options.name.clone(),
-                    token: options.cluster_token.clone(),
-                    token_hash: invitation.token_hash,
-                    cluster_uuid: invitation.cluster_uuid,
-                    incarnation: self.incarnation,
-                    initial_members: Vec::new(),
-                    started: false,
-                };
-                volume.join(identity, &History::default(), 0)?;
+                volume.join(invitation, self.incarnation, &History::default())?
             }
-            Origin::Admission(caller) => match (seek_admission(volume, context, caller.clone()), caller) {
+            Origin::Admission(caller) => match (self.seek_admission(caller.as_ref(), volume), caller) {
                 (Err(StartError::Refused(why)), Some(caller)) if self.evidence.may_wait => {
                     self.evidence.calling = Calling::Refusing(caller, why);
                     return Ok(Round::Repeat);
                 }
-                (identity, _) => volume.join(identity?, &History::default(), 0)?,
+                (invitation, _) => volume.join(invitation?, self.incarnation, &History::default())?,
             },
-            Origin::Discovered { leader, uuid } => {
-                return self.join_leader(leader, uuid, volume, context, report);
-            }
+            Origin::Discovered { leader, uuid } => return self.join_leader(leader, uuid, volume),
         }
         Ok(Round::Done)
     }
 
-    fn join_leader(
-        &mut self,
-        leader: usize,
-        uuid: u128,
-        volume: &mut Volume<'_>,
-        context: &mut StartContext<'_>,
-        report: Report<'_>,
-    ) -> Result<Round, StartError> {
-        let survey = self
-            .survey
-            .as_ref()
-            .expect("only a member with --discover finds a leader");
-        let identity = match context.unless_stopped(survey.admission(leader, uuid, self.incarnation))? {
-            Ok(identity) => identity,
+    fn seek_admission(&self, caller: Option<&Caller>, volume: &Volume) -> Result<Invitation, StartError> {
+        self.context.unless_stopped(async {
+            tokio::select! {
+                joined = self_join::join(&volume.options, &self.context.calls, self.incarnation, caller) => joined,
+                replaced = volume.claim.anchors.replaced() => Err(volume.unusable(replaced.to_string())),
+            }
+        })?
+    }
+
+    fn join_leader(&mut self, leader: usize, uuid: u128, volume: &mut Volume) -> Result<Round, StartError> {
+        let (Some(discovery), Some(standings)) = (&self.discovery, &self.evidence.standings) else {
+            unreachable!("only a survey finds a leader");
+        };
+        let admission = discovery.admission(leader, uuid, self.incarnation);
+        let invitation = match self.context.unless_stopped(admission)? {
+            Ok(invitation) => invitation,
             Err(status) => {
-                let leader = &survey.roster.members[leader].name;
+                let leader = &discovery.roster.members[leader].name;
                 let why = format!("{leader} does not admit this member yet: {}", status.message());
-                return self.wait(&why, volume, context, report);
+                return self.wait(&why, volume);
             }
         };
-        let history = context.unless_stopped(survey.history(leader, uuid))?;
+        let history = self.context.unless_stopped(discovery.history(leader, uuid))?;
         if volume.has_changed() {
             return Ok(Round::Disturbed);
         }
-        let standing = self
-            .evidence
-            .standings
-            .as_ref()
-            .and_then(|standings| standings[leader].as_ref());
-        volume.join(identity, &history, standing.map_or(0, |leader| leader.replaces))?;
+        volume.join(invitation, self.incarnation, &history)?;
+        if let Some(leader) = standings[leader].as_ref().filter(|leader| leader.replaces != 0) {
+            volume.write(|dir| REPLACES.write(dir, leader.replaces))?;
+        }
         if matches!(self.evidence.on_disk, OnDisk::Damaged(_)) {
             volume.write(rejoin::note)?;
         }
         Ok(Round::Done)
     }
 
-    fn wait_out(
-        &mut self,
-        obstacle: &Obstacle,
-        volume: &Volume<'_>,
-        context: &mut StartContext<'_>,
-        report: Report<'_>,
-    ) -> Result<Round, StartError> {
+    fn wait_out(&mut self, obstacle: &Obstacle, volume: &Volume) -> Result<Round, StartError> {
         match obstacle {
             Obstacle::NotExpected if !self.evidence.may_wait => {
                 return Err(StartError::Refused(advice::refusals(&self.evidence)));
             }
-            Obstacle::Grace => return pause(GRACE_PAUSE, context),
+            Obstacle::Grace => return self.context.pause(GRACE_PAUSE).map(|()| Round::Repeat),
             Obstacle::Discovery(obstacle) => {
                 if matches!(obstacle, discovery::Obstacle::OtherCluster(_)) {
                     volume.note_other(true)?;
@@ -356,78 +331,46 @@ impl<'a> Waiting<'a> {
             }
             _ => {}
         }
-        let why = advice::advice(obstacle, &self.evidence, volume, self.survey.as_ref());
+        let why = advice::advice(obstacle, &self.evidence, volume, self.discovery.as_ref());
         match self.evidence.may_wait {
-            true => self.wait(&why, volume, context, report),
+            true => self.wait(&why, volume),
             false => Err(StartError::Other(why)),
         }
     }
 
     /// Tells everybody `why` the member waits, and pauses.
-    fn wait(
-        &mut self,
-        why: &str,
-        volume: &Volume<'_>,
-        context: &mut StartContext<'_>,
-        report: Report<'_>,
-    ) -> Result<Round, StartError> {
-        context.reopen_client_ports(volume.options)?;
-        self.lobby.open(&context.listeners)?;
-        match &self.damage {
-            Some(damage) => self.lobby.wait_for(&format!("{damage}; {why}"), report),
-            None => self.lobby.wait_for(why, report),
+    fn wait(&mut self, why: &str, volume: &Volume) -> Result<Round, StartError> {
+        match &volume.damage {
+            Some(damage) => self.context.lobby.wait_for(&format!("{damage}; {why}")),
+            None => self.context.lobby.wait_for(why),
         }
+        self.context.open_lobby(&volume.options)?;
         self.grace_since = Instant::now();
-        pause(volume.options.pace().of(PAUSE), context)
+        self.context.pause(volume.options.pace().of(PAUSE))?;
+        Ok(Round::Repeat)
     }
-}
 
-fn pause(length: Duration, context: &StartContext<'_>) -> Result<Round, StartError> {
-    context.unless_stopped(async { tokio::time::sleep(length).await })?;
-    Ok(Round::Repeat)
-}
-
-/// Waits until the member's files no longer change.
-async fn files_at_rest(options: &MemberOptions, lobby: &Lobby, report: Report<'_>) {
-    tracing::info!("the data directory has changed; reading it again");
-    // It may have data now, so nobody may found a cluster meanwhile.
-    lobby.hold(Holding::Data(0), None, false);
-    loop {
-        lobby.wait_for("the files in the data directory are changing", report);
-        let before = volume::listing(options);
-        tokio::time::sleep(REST).await;
-        if volume::listing(options) == before {
-            return;
+    /// Waits until the member's files no longer change.
+    fn let_files_rest(&mut self, options: &MemberOptions) -> Result<(), StartError> {
+        const CHANGING: &str = "the files in the data directory are changing";
+        tracing::info!("the data directory has changed; reading it again");
+        // It may have data now, so nobody may found a cluster meanwhile.
+        self.context.lobby.hold(Holding::Data(0), None, false);
+        loop {
+            self.context.lobby.wait_for(CHANGING);
+            let before = volume::listing(options);
+            self.context.pause(REST)?;
+            if volume::listing(options) == before {
+                return Ok(());
+            }
         }
     }
 }
 
-fn seek_admission(
-    volume: &Volume<'_>,
-    context: &StartContext<'_>,
-    caller: Option<Caller>,
-) -> Result<Identity, StartError> {
-    let options = volume.options;
-    if let Some(caller) = &caller {
-        tracing::warn!(
-            "member {} of a running cluster expects this member at {}, but the data directory is empty: \
-             this member lost its data; rejoining that cluster instead of starting a new one",
-            caller.name,
-            options.peer_address()
-        );
-    }
-    let endpoints = JoinEndpoint::all(options, caller.map_or(Vec::new(), |caller| caller.addresses));
-    let joined = self_join::join(
-        options,
-        &context.calls,
-        incarnation()?,
-        &endpoints,
-        context.stopped,
-    );
-    context.runtime.block_on(async {
-            tokio::select! {
-                identity = joined => identity,
-                replaced = volume.claim.anchors.replaced() => Err(StartError::directory(options, replaced.to_string())),
-            }
-})
+/// Whether the directory has the files of etcd, or a takeover that has not got the state of its cluster yet.
+fn is_of_etcd(options: &MemberOptions) -> bool {
+    // A member stores the UUID when it has the state of its cluster.
+    let identity = Identity::load(&RealDisk, &options.data_dir);
+    let lacks_state = matches!(identity, Ok(None | Some(Identity { cluster_uuid: 0, .. })));
+    adoption::has_files_of_etcd(options) || (lacks_state && adoption::outcome(options).is_some())
 }

@@ -1,9 +1,10 @@
-//! Builds the options of the replica and its Raft core from the user's options. Also generates the random values that
+//! Builds the options of the replica, its Raft core and its store from the user's options. Also generates the random values that
 //! they need, such as the Raft core's seed.
 
 use std::time::Duration;
 
 use kvorum_model::MemberRecord;
+use kvorum_mvcc::lsm;
 use kvorum_options::MemberOptions;
 
 use crate::directory::identity::Identity;
@@ -42,18 +43,9 @@ pub(crate) fn node_options(
         promote_lag_bytes: MIB as u64,
         retain_bytes_max: options.log_bytes_max as u64,
     };
-    let record = MemberRecord {
-        id: identity.member,
-        name: identity.name.clone(),
-        peer_addresses: options.peer_addresses().iter().map(ToString::to_string).collect(),
-        client_urls: options.client_urls(),
-        incarnation: identity.incarnation,
-        feature_level: kvorum_mvcc::FEATURE_LEVEL,
-        promote_when_ready: false,
-    };
     Ok(kvorum_node::Options {
         raft,
-        record,
+        record: own_record(options, identity),
         // The members of a recovered cluster have agreed on its UUID before its first election.
         fresh_uuid: match identity.cluster_uuid {
             0 => random()?.max(1),
@@ -69,6 +61,39 @@ pub(crate) fn node_options(
         history_ms: u64::try_from(options.history.as_millis()).unwrap_or(u64::MAX),
         key_bytes_max: options.key_bytes_max as u64,
     })
+}
+
+pub(super) fn own_record(options: &MemberOptions, identity: &Identity) -> MemberRecord {
+    MemberRecord {
+        id: identity.member,
+        name: identity.name.clone(),
+        peer_addresses: options.peer_addresses().iter().map(ToString::to_string).collect(),
+        client_urls: options.client_urls(),
+        incarnation: identity.incarnation,
+        feature_level: kvorum_mvcc::FEATURE_LEVEL,
+        promote_when_ready: false,
+    }
+}
+
+pub(super) fn store_options(options: &MemberOptions, identity: &Identity) -> lsm::Options {
+    lsm::Options {
+        memtable_bytes: options.memtable_bytes as u64,
+        stagger: Some(identity.member),
+        cache_bytes: options.cache_bytes as u64,
+        ..lsm::Options::default()
+    }
+}
+
+pub(super) fn machine_options(options: &MemberOptions) -> kvorum_mvcc::Options {
+    let memory = options.memory_parts();
+    kvorum_mvcc::Options {
+        cache_bytes: memory.records,
+        hint_bytes: memory.places,
+        key_index_bytes: memory.key_index,
+        removals_per_second: options.etcd.removals_per_second,
+        skip: options.skip_entries.iter().copied().collect(),
+        ..kvorum_mvcc::Options::default()
+    }
 }
 
 /// A random duration from `at_least` up to, but not including, `2 * at_least`.

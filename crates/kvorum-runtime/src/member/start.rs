@@ -20,7 +20,7 @@ use kvorum_api::replica::watching::{WatchDriver, WatchHandle, watch_hub};
 use kvorum_follow::Standby;
 use kvorum_model::MemberRecord;
 use kvorum_mvcc::watch::HubOptions;
-use kvorum_mvcc::{LsmStore, Reader, lsm};
+use kvorum_mvcc::{LsmStore, Reader};
 use kvorum_node::discovery::Wanted;
 use kvorum_node::peers::Links;
 use kvorum_node::recovery::Replica;
@@ -35,22 +35,19 @@ use kvorum_proto::kvorum::v1::Adoption;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 
-use super::Member;
-
-use super::activity;
+use super::{Member, activity, stored};
 use crate::backup::{self, Backed, RunningBackup};
 use crate::clock;
 use crate::directory::identity::initial_member_names;
 use crate::directory::log_disk::LogDisk;
 use crate::directory::loss::LossWatch;
-use crate::directory::recovery::recover;
 use crate::directory::{Directory, kubeadm, yielded};
 use crate::ending::End;
 use crate::ending::ServeError;
 use crate::ending::StartError;
 use crate::inbox::{InputSender, Notice, NoticeSender};
 use crate::listeners::expiry;
-use crate::member::node_options::{node_options, random};
+use crate::member::node_options::{machine_options, own_record, random, store_options};
 use crate::member::roster::{cluster_watcher, initial_members, warn_if_apart};
 use crate::member::shutdown::Ending;
 use crate::peers::dial::Calls;
@@ -62,7 +59,7 @@ use crate::peers::snapshots::{Built, SnapshotReceiver, SnapshotSender, Stage};
 use crate::peers::{PeerNet, WINDOW_BYTES};
 use crate::threads::delays::Delays;
 use crate::threads::leadership::Leadership;
-use crate::threads::replica::{OnCluster, Outlets};
+use crate::threads::replica::Outlets;
 use crate::threads::standby;
 
 /// What a member needs for its connections to peers.
@@ -114,8 +111,6 @@ pub(crate) struct Recovered {
     damage: Option<String>,
     boot: u64,
     record: MemberRecord,
-    store_options: lsm::Options,
-    machine_options: kvorum_mvcc::Options,
     /// The memory of one call of the applier.
     piece_bytes: usize,
 }
@@ -142,34 +137,13 @@ impl Recovered {
             let dir = directory.path;
             return Err(StartError::Directory { dir, why }.into());
         }
-        let store_options = lsm::Options {
-            memtable_bytes: options.memtable_bytes as u64,
-            stagger: Some(directory.identity.member),
-            cache_bytes: options.cache_bytes as u64,
-            ..lsm::Options::default()
-        };
-        let memory = options.memory_parts();
-        let machine_options = kvorum_mvcc::Options {
-            cache_bytes: memory.records,
-            hint_bytes: memory.places,
-            key_index_bytes: memory.key_index,
-            removals_per_second: options.etcd.removals_per_second,
-            skip: options.skip_entries.iter().copied().collect(),
-            ..kvorum_mvcc::Options::default()
-        };
         let (identity, boot) = (directory.identity.clone(), random()? as u64);
-        let node_options = node_options(options, &identity, boot)?;
-        let mut record = node_options.record.clone();
-        let (mut replica, damage) = recover(
-            &mut directory,
-            node_options,
-            &store_options,
-            machine_options.clone(),
-        )
-        .map_err(|error| OpenFailure {
-            error: kubeadm::with_way_out(error, options),
-            is_log_damaged: directory.is_log_damaged,
-        })?;
+        let mut record = own_record(options, &identity);
+        let (mut replica, damage) =
+            stored::open(options, &mut directory, boot).map_err(|error| OpenFailure {
+                error: kubeadm::with_way_out(error, options),
+                is_log_damaged: directory.is_log_damaged,
+            })?;
         // With etcd's flags, the list of members outranks --initial-advertise-peer-urls, which may be stale.
         let cluster = replica.apply.machine().cluster();
         if let Some(listed) = cluster
@@ -192,8 +166,6 @@ impl Recovered {
             damage,
             boot,
             record,
-            store_options,
-            machine_options,
             piece_bytes,
         })
     }
@@ -335,8 +307,6 @@ impl Network {
             damage,
             boot,
             record,
-            store_options,
-            machine_options,
             ..
         } = recovered;
         let Wiring {
@@ -399,8 +369,8 @@ impl Network {
         };
         let receiver = SnapshotReceiver::new(
             directory.store_dir(),
-            store_options.clone(),
-            machine_options.clone(),
+            store_options(options, identity),
+            machine_options(options),
             stage.clone(),
             notices.clone(),
             rebuilder.clone(),
@@ -443,16 +413,6 @@ impl Network {
             peer_port,
         })
     }
-
-    fn cluster_watcher(&self, options: &MemberOptions, directory: Directory, wiring: &Wiring) -> OnCluster {
-        cluster_watcher(
-            options.clone(),
-            directory,
-            self.net.clone(),
-            &self.rebuilder,
-            wiring.ending.clone(),
-        )
-    }
 }
 
 fn run_threads(
@@ -494,7 +454,13 @@ fn run_threads(
         fetch: reader.work,
         apply: applier.work.clone(),
         peers: network.net.clone(),
-        cluster_changed: network.cluster_watcher(options, directory, &wiring),
+        cluster_changed: cluster_watcher(
+            options.clone(),
+            directory,
+            network.net.clone(),
+            &network.rebuilder,
+            wiring.ending.clone(),
+        ),
         send_snapshot: Box::new(move |message| network.sender.send(message)),
         measure,
         publish: publisher(options, &wiring, network.delays),
@@ -511,6 +477,7 @@ fn run_threads(
         reporter: network.peer_service.reporter.clone(),
         metrics: wiring.metrics,
         writes: wiring.writes,
+        ending: wiring.ending,
         ended: wiring.ended,
         inbox: wiring.inbox,
         stop: replica.stop,

@@ -1,13 +1,15 @@
 //! Reads the log and the store of a member that does not run.
 
-use kvorum_mvcc::TermMark;
+use kvorum_mvcc::{LsmStore, TermMark};
 use kvorum_node::NodeStatus;
+use kvorum_node::recovery::Replica;
 use kvorum_options::MemberOptions;
 
-use super::node_options::node_options;
+use super::node_options::{machine_options, node_options, store_options};
 use crate::directory::Directory;
 use crate::directory::claim::Claim;
 use crate::directory::identity::Identity;
+use crate::directory::log_disk::LogDisk;
 use crate::directory::recovery::{apply_log, recover};
 use crate::ending::StartError;
 
@@ -20,6 +22,17 @@ pub(crate) struct StoredReplica {
     pub(crate) is_unused: bool,
 }
 
+/// Calls [`recover`] with the member's settings. `boot` is the ID of this process, or 0 if the replica will not run.
+pub(crate) fn open(
+    options: &MemberOptions,
+    directory: &mut Directory,
+    boot: u64,
+) -> Result<(Replica<LogDisk, LsmStore>, Option<String>), StartError> {
+    let node_options = node_options(options, &directory.identity, boot)?;
+    let store_options = store_options(options, &directory.identity);
+    recover(directory, node_options, &store_options, machine_options(options))
+}
+
 /// Recovers the member's log and store as a start does.
 pub(crate) fn read(
     options: &MemberOptions,
@@ -27,21 +40,7 @@ pub(crate) fn read(
     claim: &Claim,
 ) -> Result<StoredReplica, StartError> {
     let mut directory = Directory::of(options, identity.clone(), claim.clone());
-    let store_options = kvorum_mvcc::lsm::Options {
-        memtable_bytes: options.memtable_bytes as u64,
-        cache_bytes: options.cache_bytes as u64,
-        ..kvorum_mvcc::lsm::Options::default()
-    };
-    let memory = options.memory_parts();
-    let machine_options = kvorum_mvcc::Options {
-        cache_bytes: memory.records,
-        hint_bytes: memory.places,
-        key_index_bytes: memory.key_index,
-        skip: options.skip_entries.iter().copied().collect(),
-        ..kvorum_mvcc::Options::default()
-    };
-    let node_options = node_options(options, identity, 0)?;
-    let (mut replica, damage) = recover(&mut directory, node_options, &store_options, machine_options)?;
+    let (mut replica, damage) = open(options, &mut directory, 0)?;
     if let Some(why) = damage {
         return Err(StartError::directory(options, why));
     }

@@ -321,7 +321,7 @@ impl Shared {
 }
 
 /// Sends this member's witness, and returns the peer's.
-async fn exchange(channel: Channel, own: Witness) -> Result<Witness, Status> {
+pub(crate) async fn exchange(channel: Channel, own: Witness) -> Result<Witness, Status> {
     let request = Request::new(message::encode(own));
     let answer: Response<HistoryWitness> = unary(channel, "/kvorum.v1.PeerHistory/Compare", request).await?;
     message::decode(answer.into_inner())

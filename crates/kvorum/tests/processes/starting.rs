@@ -6,7 +6,7 @@ use tokio::time::timeout;
 use tonic::Code;
 use tonic::transport::Endpoint;
 
-use crate::cluster::{Member, PATIENCE, turn};
+use crate::cluster::{Member, PATIENCE, SHORT_TIMERS, turn};
 use crate::http::request;
 
 /// Members that start at once would otherwise wait for each other until a timeout. Peers and clients share the port here, as
@@ -32,4 +32,18 @@ async fn new_member_says_that_it_is_not_ready_while_it_waits_for_a_peer() {
     let why = "this member is new, and is asking its peers whether it has run before";
     assert_eq!((by_grpc.code(), by_grpc.message()), (Code::Unavailable, why));
     assert_eq!(by_rest.unwrap(), (503, format!("{why}\n")));
+}
+
+#[tokio::test]
+async fn waiting_member_is_alive_on_a_port_that_it_shares_with_peers() {
+    let _turn = turn().await;
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let mut member = Member::new("a", dir.path(), &SHORT_TIMERS);
+    member.peer = member.client.clone();
+    std::fs::create_dir_all(member.data_dir.join("set-aside-old")).unwrap();
+    member.start();
+    member.waits_with(&["set-aside-old"]).await;
+    for (path, status) in [("/livez", 200), ("/readyz", 503)] {
+        assert_eq!(request("GET", &member.client, path, b"").await.unwrap().0, status);
+    }
 }

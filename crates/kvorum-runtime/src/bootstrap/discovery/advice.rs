@@ -6,9 +6,10 @@ use kvorum_node::NodeStatus;
 use kvorum_node::discovery::{self, Holding, Obstacle, Standing, Wanted};
 use kvorum_options::formation::Roster;
 
-use super::survey::Survey;
+use super::Discovery;
 use crate::bootstrap::waiting::volume::Volume;
 use crate::directory::aside;
+use crate::directory::notes::MET_OTHER;
 
 const RESTORE: &str = "run `kvorum recover` on a member's machine, which restores the newest data of the members and the backup";
 const SET_ASIDE: &str =
@@ -17,10 +18,10 @@ const SET_ASIDE: &str =
 pub(in crate::bootstrap) fn advice(
     obstacle: &Obstacle,
     answers: &[Option<Standing>],
-    survey: &Survey<'_>,
-    volume: &Volume<'_>,
+    discovery: &Discovery,
+    volume: &Volume,
 ) -> String {
-    let roster = survey.roster;
+    let roster = &discovery.roster;
     let name = |ordinal: &usize| roster.members[*ordinal].name.as_str();
     let names = |ordinals: &[usize]| ordinals.iter().map(name).collect::<Vec<_>>().join(", ");
     let answer = |ordinal: usize| answers[ordinal].clone().unwrap_or_default();
@@ -34,7 +35,7 @@ pub(in crate::bootstrap) fn advice(
             "this directory has the data of {}; find out which of the two clusters you want; for the other one, {SET_ASIDE}; \
              for this one, stop the other cluster and delete {}",
             described(roster.own),
-            volume.met_other().display()
+            volume.dir().join(MET_OTHER.0).display()
         )
     };
     match obstacle {
@@ -80,7 +81,7 @@ pub(in crate::bootstrap) fn advice(
                 format!(
                     "; no answer from {} ({})",
                     name(&ordinal),
-                    survey.failure(ordinal)
+                    discovery.failures[ordinal]
                 )
             });
             format!(
@@ -92,7 +93,7 @@ pub(in crate::bootstrap) fn advice(
         Obstacle::Silent(ordinals) => format!(
             "no answer from {} ({}); start them, and check their names and addresses",
             names(ordinals),
-            survey.failure(ordinals[0])
+            discovery.failures[ordinals[0]]
         ),
         Obstacle::OtherSettings(ordinal) => {
             let (own, other) = (answer(roster.own), answer(*ordinal));
@@ -138,9 +139,12 @@ pub(in crate::bootstrap) fn advice(
     }
 }
 
-/// Why a started member does not serve clients yet.
-pub(super) fn not_formed(wanted: &Wanted, status: &NodeStatus) -> String {
-    match status.configuration.voters.contains(&status.id) {
+/// Why a started member does not serve clients yet, if so.
+pub(in crate::bootstrap) fn not_formed(wanted: &Wanted, status: &NodeStatus) -> Option<String> {
+    if discovery::is_formed(wanted, status) {
+        return None;
+    }
+    Some(match status.configuration.voters.contains(&status.id) {
         true => format!(
             "the new cluster serves when all members have joined; missing: {}",
             wanted.awaited(&status.cluster, &status.configuration).join(", ")
@@ -149,7 +153,7 @@ pub(super) fn not_formed(wanted: &Wanted, status: &NodeStatus) -> String {
             "this member needs a leader to get the data of the cluster, and has none".to_owned()
         }
         false => "this member copies the data of the cluster, and then becomes a voter".to_owned(),
-    }
+    })
 }
 
 /// The advice if so many voters answer without data that no majority is left.

@@ -160,8 +160,9 @@ fn restore_with(
     load: impl FnOnce(&Path, LsmStore) -> Result<(State, RestoreOptions), Error>,
 ) -> Result<RestoreReport, Error> {
     target::make(options, |partial| {
-        let mut identity =
-            super::initial::identity(options).map_err(|error| ErrorKind::Unavailable.because(error))?;
+        let incarnation =
+            crate::directory::incarnation().map_err(|error| ErrorKind::Unavailable.because(error))?;
+        let mut identity = super::initial::identity(options, incarnation);
         let (mut state, how) = load(partial, state::new_store(options, &partial.join("store"))?)?;
         check_bump(&how)?;
         state.follows = how.follows;

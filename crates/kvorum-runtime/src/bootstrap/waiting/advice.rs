@@ -4,9 +4,10 @@ use kvorum_node::shell::word;
 use kvorum_options::MemberOptions;
 
 use super::volume::Volume;
-use crate::bootstrap::discovery::{self, survey::Survey};
+use crate::bootstrap::discovery::{self, Discovery};
 use crate::bootstrap::evidence::{Answer, Evidence, Peer};
 use crate::bootstrap::initial::ASKING;
+use crate::bootstrap::join_failures::each_once;
 use crate::bootstrap::origin::{Obstacle, Refusal};
 use crate::directory::{aside, refuse_any_content};
 use crate::ending::StartError;
@@ -17,11 +18,11 @@ const RECOVER_OR_FORCE: &str = "start the members that have its data, or restore
 pub(super) fn advice(
     obstacle: &Obstacle,
     evidence: &Evidence,
-    volume: &Volume<'_>,
-    survey: Option<&Survey<'_>>,
+    volume: &Volume,
+    discovery: Option<&Discovery>,
 ) -> String {
-    let options = volume.options;
-    let survey = || survey.expect("only a member with --discover has such an obstacle");
+    let options = &volume.options;
+    let discovery = || discovery.expect("only a member with --discover has such an obstacle");
     match obstacle {
         Obstacle::Peer(peer) => about_peer(peer, options),
         Obstacle::SetAside(None) => {
@@ -34,7 +35,7 @@ pub(super) fn advice(
                 places.join(", ")
             )
         }
-        Obstacle::SetAside(Some(ordinal)) => set_aside_at(&survey().roster.members[*ordinal].name),
+        Obstacle::SetAside(Some(ordinal)) => set_aside_at(&discovery().roster.members[*ordinal].name),
         Obstacle::Backup(uuid) => format!(
             "this member is empty, but {} holds the backup of cluster {uuid:032x}; {RECOVER_OR_FORCE}, or set another backup-to",
             options.backup.to
@@ -58,14 +59,14 @@ pub(super) fn advice(
              `kvorum recover` again"
         ),
         Obstacle::DamagedLog => {
-            "if the cluster has no quorum, `kvorum recover` restores it in place; stop this member before \
-                                 `kvorum restore` reads its directory"
+            "while it waits, this member joins after its replacement without a restart; if the cluster has no quorum, \
+             `kvorum recover` restores it in place; stop this member before `kvorum restore` reads its directory"
                 .to_owned()
         }
         Obstacle::Objection(why) => why.clone(),
         Obstacle::Discovery(obstacle) => {
             let standings = evidence.standings.as_deref().unwrap_or_default();
-            discovery::advice::advice(obstacle, standings, survey(), volume)
+            discovery::advice::advice(obstacle, standings, discovery(), volume)
         }
     }
 }
@@ -115,15 +116,10 @@ fn set_aside_at(name: &str) -> String {
 
 /// Why no peer has invited this member, with each reason once.
 pub(super) fn refusals(evidence: &Evidence) -> String {
-    let mut reasons: Vec<&str> = Vec::new();
-    for peer in evidence.peers.iter().flatten() {
-        if !peer.refusal.is_empty() && !reasons.contains(&peer.refusal.as_str()) {
-            reasons.push(&peer.refusal);
-        }
-    }
+    let reasons = each_once(evidence.peers.iter().flatten().map(|peer| &peer.refusal));
     match reasons.is_empty() {
         true => "no peer in --initial-cluster expects this member".to_owned(),
-        false => reasons.join("; also: "),
+        false => reasons,
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_model::MemberRecord;
 use kvorum_node::discovery::{Holding, Standing};
 use kvorum_node::peers::{Hello, Verdict};
@@ -11,21 +12,26 @@ use kvorum_proto::current::SurveyRequest;
 use tokio::task::JoinSet;
 use tonic::Status;
 
-use crate::bootstrap::discovery::survey;
+use crate::bootstrap::discovery::standing_of;
 use crate::bootstrap::evidence::{Answer, Caller, Invitation, Peer};
 use crate::bootstrap::join_failures::JoinFailures;
+use crate::bootstrap::origin;
 use crate::bootstrap::peer_port::introduce;
 use crate::directory::identity::Identity;
+use crate::ending::Restart;
+use crate::member::stored::is_before_first_election;
 use crate::peers::dial::Calls;
 use crate::peers::handshake::own_hello;
 use crate::peers::refusals::{Ground, parse_refusal};
 
 /// How long silent peers may delay the start of a member with data.
 const BRIEF: Duration = Duration::from_secs(1);
+/// The pause between the questions of an initial member that runs, and has seen no election yet.
+const RUNNING_PAUSE: Duration = Duration::from_secs(1);
 
 /// Whom a member asks, and as whom.
 #[derive(Clone)]
-pub(super) struct Inquiry {
+pub(in crate::bootstrap) struct Inquiry {
     calls: Calls,
     peers: Vec<Caller>,
     /// `None` for a member that only wants to join.
@@ -78,6 +84,23 @@ impl Inquiry {
         peers
     }
 
+    /// Sends a running initial member back to waiting if a peer objects before the first election. That peer was down at the start.
+    pub(in crate::bootstrap) async fn keep_asking(self, replica: ReplicaHandle, restart: Restart) {
+        let is_unused = || is_before_first_election(&replica.status());
+        loop {
+            tokio::time::sleep(RUNNING_PAUSE).await;
+            if !is_unused() {
+                return;
+            }
+            if let Some(peer) = origin::objector(&self.ask_all().await).filter(|_| is_unused()) {
+                return restart.request(&format!(
+                    "this member is empty, and {} shows that a cluster exists",
+                    peer.name
+                ));
+            }
+        }
+    }
+
     fn questions(&self) -> JoinSet<Peer> {
         self.peers
             .iter()
@@ -97,7 +120,7 @@ impl Inquiry {
             }
             let is_refused = peer.knows_member() || peer.answer == Answer::OtherCluster;
             if is_refused || matches!(peer.answer, Answer::Accepts(_)) {
-                let introduction = introduce(&self.calls, address, &self.as_joiner.name, 0).await;
+                let introduction = introduce(&self.calls, address, &self.as_joiner.name).await;
                 peer.has_leader = introduction.is_ok_and(|introduction| introduction.has_leader);
             }
             if is_refused || self.as_member.is_none() {
@@ -122,7 +145,7 @@ impl Inquiry {
         };
         let (greeted, surveyed) = tokio::join!(
             self.calls.ask(address, hello.clone()),
-            survey::ask(&self.calls, name, address, request)
+            standing_of(&self.calls, name, address, request)
         );
         let refusal = match greeted {
             Ok(answer) => return Answer::Accepts(answer.cluster_uuid),

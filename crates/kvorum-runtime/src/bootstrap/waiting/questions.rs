@@ -2,92 +2,102 @@
 
 use std::time::{Duration, Instant};
 
-use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_options::MemberOptions;
 use kvorum_proto::current::SurveyRequest;
 
 use super::inquiry::Inquiry;
 use super::volume::Volume;
 use super::{GRACE, Waiting};
-use crate::bootstrap::context::StartContext;
-use crate::bootstrap::evidence::{Answer, Backup, Calling, OnDisk, Peer, Wish};
-use crate::bootstrap::origin::{self, Question};
-use crate::bootstrap::{initial, running_cluster, standby};
-use crate::directory::identity::Identity;
+use crate::bootstrap::evidence::{Answer, Backup, Caller, Calling, OnDisk, Peer, Wish};
+use crate::bootstrap::origin::Question;
+use crate::bootstrap::{initial, standby};
 use crate::directory::others;
-use crate::ending::{Restart, StartError};
-use crate::member::stored::is_before_first_election;
+use crate::ending::StartError;
 use crate::peers::dial::await_names;
 
-/// The pause between the questions of an initial member that runs, and has seen no election yet.
-const RUNNING_PAUSE: Duration = Duration::from_secs(1);
+/// How long to listen for callers, unless `listen_before_founding` says so.
+const LISTENING: Duration = Duration::from_secs(3);
 /// How long the backup location may take to answer, and for how long its answer counts.
 const BACKUP_PATIENCE: Duration = Duration::from_secs(5);
 
-impl Waiting<'_> {
-    pub(super) fn ask(
-        &mut self,
-        question: Question,
-        volume: &Volume<'_>,
-        context: &mut StartContext<'_>,
-    ) -> Result<(), StartError> {
-        let options = volume.options;
-        match (question, &mut self.survey) {
-            (Question::Peers, Some(survey)) => {
-                let mut own = self.lobby.standing();
+impl Waiting<'_, '_> {
+    pub(super) fn ask(&mut self, question: Question, volume: &Volume) -> Result<(), StartError> {
+        let options = &volume.options;
+        match (question, &mut self.discovery) {
+            (Question::Peers, Some(discovery)) => {
+                let mut own = self.context.lobby.standing();
                 own.replaces = volume.replaces()?;
                 own.has_met_other = volume.evidence()?.has_met_other();
                 let request = SurveyRequest {
                     member_id: volume.member(),
-                    is_forced: self.lobby.is_forced_here(),
+                    is_forced: self.context.lobby.is_forced_here(),
                 };
-                self.evidence.standings = Some(context.unless_stopped(survey.ask(request, own))?);
+                self.evidence.standings = Some(self.context.unless_stopped(discovery.survey(request, own))?);
             }
             (Question::Peers, None) => {
-                self.evidence.peers = Some(self.inquire(volume, context)?);
+                self.evidence.peers = Some(self.inquire(volume)?);
                 self.evidence.is_grace_over = self.grace_since.elapsed() >= GRACE;
             }
-            (Question::Backup, _) => self.evidence.backup = self.look_at_backup(options, context)?,
-            (Question::Source, _) => self.evidence.source = Some(standby::ask_source(options, context)?),
+            (Question::Backup, _) => self.evidence.backup = self.look_at_backup(options)?,
+            (Question::Source, _) => self.evidence.source = Some(standby::ask_source(options, self.context)?),
             (Question::Callers, _) => {
-                if self.evidence.wish == Wish::Standby && !self.lobby.is_open() {
-                    // The copy comes next, and may take long.
-                    context.close_client_ports();
-                }
-                self.evidence.calling = running_cluster::listen(options, context)?;
+                self.evidence.calling = self.listen(options)?;
                 self.evidence.peers = None;
             }
         }
         Ok(())
     }
 
-    fn inquire(&mut self, volume: &Volume<'_>, context: &StartContext<'_>) -> Result<Vec<Peer>, StartError> {
-        let options = volume.options;
+    /// Listens on the peer port until a member of a running cluster connects, or the time is over.
+    fn listen(&mut self, options: &MemberOptions) -> Result<Calling, StartError> {
+        let context = &mut *self.context;
+        if self.evidence.wish == Wish::Standby && !context.lobby.is_open() {
+            // The copy comes next, and may take long.
+            context.close_client_ports();
+        }
+        context.answer_peers(
+            "this member has an empty data directory and is checking whether its cluster already exists",
+        )?;
+        let timeout = match options.listen_before_founding {
+            Duration::ZERO => LISTENING,
+            chosen => chosen,
+        };
+        tracing::info!(
+            "waiting {timeout:?} before starting a new cluster, in case a running cluster contacts this member"
+        );
+        let called = async { tokio::time::timeout(timeout, context.peer_port.caller()).await };
+        Ok(match context.unless_stopped(called)? {
+            Ok(Some(hello)) => Calling::Member(Caller {
+                name: hello.name,
+                addresses: hello.peer_addresses,
+            }),
+            _ => Calling::Nobody,
+        })
+    }
+
+    fn inquire(&mut self, volume: &Volume) -> Result<Vec<Peer>, StartError> {
+        let options = &volume.options;
         let has_data = matches!(self.evidence.on_disk, OnDisk::Member(_) | OnDisk::Damaged(_));
         let identity = match &volume.identity {
             _ if self.evidence.wish == Wish::Join && !has_data => {
-                context.unless_stopped(await_names(&others(options)))?;
+                self.context.unless_stopped(await_names(&others(options)))?;
                 None
             }
             Some(identity) => Some(identity.clone()),
-            None => Some(Identity {
-                incarnation: self.incarnation,
-                ..initial::identity(options)?
-            }),
+            None => Some(initial::identity(options, self.incarnation)),
         };
         let caller = match &self.evidence.calling {
             Calling::Member(caller) | Calling::Refusing(caller, _) => Some(caller),
             Calling::Unknown | Calling::Nobody => None,
         };
-        let inquiry = self
-            .inquiry
-            .insert(Inquiry::new(options, &context.calls, identity.as_ref(), caller));
-        inquiry.is_forced = self.evidence.is_forced && self.lobby.is_forced_here();
+        let inquiry = Inquiry::new(options, &self.context.calls, identity.as_ref(), caller);
+        let inquiry = self.inquiry.insert(inquiry);
+        inquiry.is_forced = self.evidence.is_forced && self.context.lobby.is_forced_here();
         if matches!(self.evidence.on_disk, OnDisk::Member(_)) {
-            return context.unless_stopped(inquiry.ask_briefly());
+            return self.context.unless_stopped(inquiry.ask_briefly());
         }
 
-        let mut peers = context.unless_stopped(inquiry.ask_all())?;
+        let mut peers = self.context.unless_stopped(inquiry.ask_all())?;
         for peer in peers.iter_mut().filter(|peer| peer.answer == Answer::Silent) {
             if let Some(earlier) = self.witnesses.iter().find(|earlier| earlier.name == peer.name) {
                 peer.answer = earlier.answer;
@@ -102,11 +112,7 @@ impl Waiting<'_> {
     }
 
     /// A location that cannot be reached changes nothing: it is no evidence, and it does not take earlier evidence back.
-    fn look_at_backup(
-        &mut self,
-        options: &MemberOptions,
-        context: &StartContext<'_>,
-    ) -> Result<Backup, StartError> {
+    fn look_at_backup(&mut self, options: &MemberOptions) -> Result<Backup, StartError> {
         let earlier = match self.backup {
             Some((backup, at)) if at.elapsed() < BACKUP_PATIENCE => return Ok(backup),
             Some((backup, _)) => backup,
@@ -121,29 +127,12 @@ impl Waiting<'_> {
         asking
             .spawn(move || drop(sender.send(backup.location.owner())))
             .map_err(StartError::other)?;
-        let found =
-            match context.unless_stopped(async { tokio::time::timeout(BACKUP_PATIENCE, answer).await })? {
-                Ok(Ok(Ok(owner))) => owner.map_or(Backup::NotFound, Backup::Of),
-                _ => earlier,
-            };
+        let answer = async { tokio::time::timeout(BACKUP_PATIENCE, answer).await };
+        let found = match self.context.unless_stopped(answer)? {
+            Ok(Ok(Ok(owner))) => owner.map_or(Backup::NotFound, Backup::Of),
+            _ => earlier,
+        };
         self.backup = Some((found, Instant::now()));
         Ok(found)
-    }
-}
-
-/// Sends a running initial member back to waiting if a peer objects before the first election. That peer was down at the start.
-pub(super) async fn keep_asking(inquiry: Inquiry, replica: ReplicaHandle, restart: Restart) {
-    let is_unused = || is_before_first_election(&replica.status());
-    loop {
-        tokio::time::sleep(RUNNING_PAUSE).await;
-        if !is_unused() {
-            return;
-        }
-        if let Some(peer) = origin::objector(&inquiry.ask_all().await).filter(|_| is_unused()) {
-            return restart.request(&format!(
-                "this member is empty, and {} shows that a cluster exists",
-                peer.name
-            ));
-        }
     }
 }

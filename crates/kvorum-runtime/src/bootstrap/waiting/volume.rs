@@ -1,4 +1,4 @@
-//! The data directory and the founded-file of a starting member.
+//! The data directory of a starting member.
 
 use std::cell::OnceCell;
 use std::io;
@@ -7,16 +7,14 @@ use std::path::{Path, PathBuf};
 use kvorum_node::discovery::{Content, Evidence, Holding, Owner};
 use kvorum_node::history::History;
 use kvorum_options::MemberOptions;
-use kvorum_wal::disk::{RealDisk, read_file, replace_file_durably};
+use kvorum_wal::RealDisk;
 
-use crate::bootstrap::evidence::{OnDisk, Wish};
+use super::founded_file;
+use crate::bootstrap::evidence::{Invitation, OnDisk, Wish};
 use crate::bootstrap::initial;
-use crate::bootstrap::restore::{
-    self, Backup, RestoreOptions, RestoreReport, Source, discard_partial, open_backup, restore_from,
-};
 use crate::directory::claim::Claim;
 use crate::directory::identity::Identity;
-use crate::directory::notes::{MET_OTHER, MetOther, Notes, REMOVED, REMOVED_ID, REPLACES, USED};
+use crate::directory::notes::{MET_OTHER, MetOther, Notes, REMOVED, REMOVED_ID, USED};
 use crate::directory::placement::{self, refuse_nested_cluster, refuse_unfinished_restore};
 use crate::directory::{self, aside, identity_error};
 use crate::ending::StartError;
@@ -24,39 +22,31 @@ use crate::member::stored::{self, StoredReplica};
 
 /// Deep enough for the tables of a store.
 const DEPTH_MAX: usize = 5;
-/// The founded-file has this line, and then the token of the member's last cluster.
-const FOUNDED: &str =
-    "This member has been in a kvorum cluster, so it founds no other one by itself. The cluster-token was:\n";
 
-pub(in crate::bootstrap) struct Volume<'a> {
-    pub(super) options: &'a MemberOptions,
+pub(in crate::bootstrap) struct Volume {
+    pub(super) options: MemberOptions,
     pub(super) identity: Option<Identity>,
     /// The content of the founded-file.
     memory: Option<Vec<u8>>,
     pub(super) claim: Claim,
-    /// Whether the start has found the log damaged beyond repair.
-    pub(super) is_damaged: bool,
+    /// What is wrong with the log, if a start has found it damaged beyond repair.
+    pub(super) damage: Option<String>,
     /// The replica in the files, once they have been read; `None` inside if that failed.
     stored: OnceCell<Option<StoredReplica>>,
 }
 
-impl<'a> Volume<'a> {
+impl Volume {
     /// Locks the directory. Refuses one that the member could not use, before the cluster replaces anybody for it.
-    pub(super) fn open(options: &'a MemberOptions) -> Result<Volume<'a>, StartError> {
+    pub(super) fn open(options: &MemberOptions) -> Result<Volume, StartError> {
         let dir = &options.data_dir;
         let claim = directory::prepare(options)?;
         let identity = Identity::load(&RealDisk, dir).map_err(|error| identity_error(dir, error))?;
-        let memory = options
-            .formation
-            .founded_file
-            .as_deref()
-            .map_or(Ok(None), read_memory)?;
         let mut volume = Volume {
-            options,
+            options: options.clone(),
             identity,
-            memory,
+            memory: founded_file::read(options)?,
             claim,
-            is_damaged: false,
+            damage: None,
             stored: OnceCell::new(),
         };
         volume.refuse_strange_content()?;
@@ -70,7 +60,7 @@ impl<'a> Volume<'a> {
         if self.identity.is_some() {
             return Ok(());
         }
-        directory::refuse_any_content(self.options)
+        directory::refuse_any_content(&self.options)
     }
 
     /// The notes of version 0.3 do not say which data they are about.
@@ -101,37 +91,31 @@ impl<'a> Volume<'a> {
     /// Whether a disk was mounted, or files were put there or taken away, since this was opened.
     pub(super) fn has_changed(&self) -> bool {
         let dir = &self.options.data_dir;
-        let memory = self
-            .options
-            .formation
-            .founded_file
-            .as_deref()
-            .map_or(Ok(None), read_memory);
         self.claim.anchors.check().is_err()
             || !dir.join("lock").exists()
             || !Identity::load(&RealDisk, dir).is_ok_and(|identity| identity == self.identity)
-            || !memory.is_ok_and(|memory| memory == self.memory)
+            || !founded_file::read(&self.options).is_ok_and(|memory| memory == self.memory)
             || self.refuse_strange_content().is_err()
     }
 
     /// What the directory is worth to a member with this `wish`.
-    pub(super) fn on_disk(&self, wish: Wish) -> Result<OnDisk, StartError> {
+    pub(super) fn on_disk(&self, wish: Wish) -> OnDisk {
         let Some(identity) = &self.identity else {
-            return Ok(OnDisk::Nothing);
+            return OnDisk::Nothing;
         };
         let member = OnDisk::Member(identity.cluster_uuid);
-        if self.is_damaged {
-            return Ok(OnDisk::Damaged(identity.cluster_uuid));
+        if self.damage.is_some() {
+            return OnDisk::Damaged(identity.cluster_uuid);
         }
         if !self.options.may_wait() {
-            return Ok(if identity.started {
+            return if identity.started {
                 member
             } else {
                 OnDisk::Identity
-            });
+            };
         }
 
-        let planned = initial::identity(self.options)?;
+        let planned = initial::identity(&self.options, identity.incarnation);
         let is_as_planned = identity.member == planned.member && identity.token_hash == planned.token_hash;
         let fits = match wish {
             Wish::Join | Wish::JoinThrough => false,
@@ -152,13 +136,11 @@ impl<'a> Volume<'a> {
             1 => !identity.started || !stays_alone,
             _ => identity.cluster_uuid == 0,
         };
-        Ok(
-            match may_be_unused && !identity.is_restored() && self.is_unused(identity) {
-                true if fits => OnDisk::Unused,
-                true => OnDisk::Outdated,
-                false => member,
-            },
-        )
+        match may_be_unused && !identity.is_restored() && self.is_unused(identity) {
+            true if fits => OnDisk::Unused,
+            true => OnDisk::Outdated,
+            false => member,
+        }
     }
 
     /// Files that cannot be read count as used. The start reports what is wrong with them.
@@ -171,7 +153,7 @@ impl<'a> Volume<'a> {
         }
         let stored = self
             .stored
-            .get_or_init(|| stored::read(self.options, identity, &self.claim).ok());
+            .get_or_init(|| stored::read(&self.options, identity, &self.claim).ok());
         if stored.as_ref().is_some_and(|stored| !stored.is_unused) {
             // The note only saves time, and a full disk must not prevent the start.
             let _ = self.write(|dir| USED.write(dir, identity.incarnation));
@@ -182,7 +164,7 @@ impl<'a> Volume<'a> {
     /// Removes the files of a directory that is [unused](OnDisk::Unused). They move first, so a crash leaves no part of a member.
     pub(super) fn discard(&mut self) -> Result<(), StartError> {
         tracing::info!("the data directory has no data from its earlier start, and counts as empty");
-        self.write(|_| aside::delete(&aside::set_aside(self.options)?))?;
+        self.write(|_| aside::delete(&aside::set_aside(&self.options)?))?;
         self.identity = None;
         self.stored.take();
         Ok(())
@@ -206,7 +188,7 @@ impl<'a> Volume<'a> {
         owner.uuid = identity.cluster_uuid;
         owner.incarnation = identity.incarnation;
         evidence.owner = Some(owner);
-        evidence.is_damaged = self.is_damaged;
+        evidence.is_damaged = self.damage.is_some();
 
         let notes = Notes::read(self.dir());
         evidence.removed = self.readable(notes.removed)?;
@@ -243,12 +225,12 @@ impl<'a> Volume<'a> {
         let identity = self
             .identity
             .as_ref()
-            .filter(|identity| identity.started && self.has_token(identity) && !self.is_damaged)?;
+            .filter(|identity| identity.started && self.has_token(identity) && self.damage.is_none())?;
         let warn =
             |error: &StartError| tracing::warn!("cannot tell which revision the data directory has: {error}");
         self.stored
             .get_or_init(|| {
-                stored::read(self.options, identity, &self.claim)
+                stored::read(&self.options, identity, &self.claim)
                     .inspect_err(warn)
                     .ok()
             })
@@ -272,11 +254,6 @@ impl<'a> Volume<'a> {
         self.identity.as_ref().map_or("", |identity| &identity.token)
     }
 
-    /// The file that says that the member has met another cluster.
-    pub(in crate::bootstrap) fn met_other(&self) -> PathBuf {
-        self.options.data_dir.join(MET_OTHER.0)
-    }
-
     pub(super) fn note_other(&self, is_met: bool) -> Result<(), StartError> {
         self.write(|dir| match &self.identity {
             Some(identity) if is_met => MET_OTHER.write(dir, identity.incarnation),
@@ -296,24 +273,19 @@ impl<'a> Volume<'a> {
             .map_err(|error| self.unusable(error.to_string()))
     }
 
-    pub(super) fn snapshot(&self) -> Option<&Path> {
-        self.options.formation.initial_snapshot.as_deref()
-    }
-
     /// Why this member would not found a cluster, even with a permission.
     pub(super) fn objection(&self) -> Option<String> {
         let token = &self.options.cluster_token;
-        if let Some((path, Err(error))) = self.snapshot().map(|path| (path, path.metadata())) {
+        let snapshot = self.options.formation.initial_snapshot.as_deref();
+        if let Some((path, Err(error))) = snapshot.map(|path| (path, path.metadata())) {
             return Some(format!(
                 "initial-snapshot {} cannot be read: {error}",
                 path.display()
             ));
         }
-        let source = self
-            .snapshot()
-            .and_then(|path| Identity::load(&RealDisk, path).ok()?);
-        let is_used =
-            self.memory == Some(self.text_of_memory()) || source.is_some_and(|source| source.token == *token);
+        let source = snapshot.and_then(|path| Identity::load(&RealDisk, path).ok()?);
+        let is_used = self.memory == Some(founded_file::content(token))
+            || source.is_some_and(|source| source.token == *token);
         is_used.then(|| {
             format!(
                 "a cluster with the cluster-token `{token}` existed; mount its data again, run `kvorum recover`, or restart all members with a new token \
@@ -322,21 +294,13 @@ impl<'a> Volume<'a> {
         })
     }
 
-    fn text_of_memory(&self) -> Vec<u8> {
-        format!("{FOUNDED}{}\n", self.options.cluster_token).into()
-    }
-
     /// Makes the directory that of an initial member of a new cluster.
     pub(super) fn found(&mut self, incarnation: u128) -> Result<(), StartError> {
         let dir = &self.options.data_dir;
         refuse_nested_cluster(dir).map_err(|why| self.unusable(why))?;
         if !self.options.formation.has_initial_data() {
             refuse_unfinished_restore(dir).map_err(|why| self.unusable(why))?;
-            let identity = Identity {
-                incarnation,
-                ..initial::identity(self.options)?
-            };
-            self.store(identity)?;
+            self.store(initial::identity(&self.options, incarnation))?;
             if self.options.formation.discover.is_some() {
                 tracing::info!("bootstrapping a new, empty cluster");
                 // This cluster was asked for, so it is no leftover of other options.
@@ -345,81 +309,36 @@ impl<'a> Volume<'a> {
             return Ok(());
         }
         self.vacate()?;
-        discard_partial(dir);
-        let (source, restored) = match &self.options.formation.initial_snapshot {
-            Some(snapshot) => (
-                format!("initial-snapshot {}", snapshot.display()),
-                self.restore(Source::Path(snapshot)),
-            ),
-            None => (
-                format!("initial-backup {}", self.options.formation.initial_backup),
-                self.restore_backup(),
-            ),
-        };
-        let report = restored.map_err(|error| StartError::Other(format!("{source}: {error}")))?;
-        report.notes.iter().for_each(|note| tracing::warn!("{note}"));
-        if let Some(moment) = report.moment {
-            tracing::info!("restored {moment} from the backup");
-        } else if self.options.formation.initial_revision_bump == 0 {
-            tracing::warn!(
-                "the revision goes back to that of the snapshot; restart all clients that watch or cache keys, such as \
-                 Kubernetes API servers and Patroni"
-            );
-        }
-        let (revision, keys) = (report.restored.revision, report.restored.keys);
-        tracing::info!(revision, keys, "bootstrapping a cluster from {source}");
-        self.claim = directory::prepare(self.options)?;
+        initial::restore_initial_data(&self.options)?;
+        self.claim = directory::prepare(&self.options)?;
         self.identity = Identity::load(&RealDisk, dir).map_err(|error| identity_error(dir, error))?;
         Ok(())
-    }
-
-    fn restore(&self, source: Source<'_>) -> Result<RestoreReport, restore::Error> {
-        let how = RestoreOptions {
-            bump_revision: self.options.formation.initial_revision_bump as u64,
-            ..RestoreOptions::default()
-        };
-        let mut logged_at = std::time::Instant::now();
-        restore_from(self.options, source, &how, &mut |step, bytes, _| {
-            if logged_at.elapsed().as_secs() >= 10 {
-                logged_at = std::time::Instant::now();
-                tracing::info!(bytes, "{step}");
-            }
-        })
-    }
-
-    fn restore_backup(&self) -> Result<RestoreReport, restore::Error> {
-        let archive = open_backup(
-            &self.options.formation.initial_backup,
-            self.options.backup.key_file.as_deref(),
-        )?;
-        let source = Backup::new(&archive, self.options.formation.initial_backup_at)?;
-        source.notes().iter().for_each(|note| tracing::warn!("{note}"));
-        self.restore(Source::Backup(&source))
     }
 
     /// Makes the directory that of the admitted member.
     pub(super) fn join(
         &mut self,
-        identity: Identity,
+        invitation: Invitation,
+        incarnation: u128,
         cluster: &History,
-        replaces: u128,
     ) -> Result<(), StartError> {
-        tracing::info!(member = %format_args!("{:016x}", identity.member), "joining the cluster");
-        let is_unused = self
-            .stored
-            .get()
-            .and_then(Option::as_ref)
-            .is_some_and(|stored| stored.is_unused);
+        tracing::info!(member = %format_args!("{:016x}", invitation.member), "joining the cluster");
+        let is_unused = matches!(self.stored.get(), Some(Some(stored)) if stored.is_unused);
         match &self.identity {
             Some(former) if !former.started || is_unused => self.discard()?,
             Some(_) => self.set_aside(cluster)?,
             None => {}
         }
-        self.store(identity)?;
-        if replaces != 0 {
-            self.write(|dir| REPLACES.write(dir, replaces))?;
-        }
-        Ok(())
+        self.store(Identity {
+            member: invitation.member,
+            name: self.options.name.clone(),
+            token: self.options.cluster_token.clone(),
+            token_hash: invitation.token_hash,
+            cluster_uuid: invitation.cluster_uuid,
+            incarnation,
+            initial_members: Vec::new(),
+            started: false,
+        })
     }
 
     /// Deletes the data afterwards if `cluster` has all of it. So a crash leaves no member with a part of its files.
@@ -432,11 +351,11 @@ impl<'a> Volume<'a> {
 
         let content = self.content();
         let place = self.write(|_| {
-            aside::set_aside(self.options)
+            aside::set_aside(&self.options)
                 .map_err(|error| io::Error::other(format!("cannot set its data aside: {error}")))
         })?;
         self.identity = None;
-        self.is_damaged = false;
+        self.damage = None;
         self.stored.take();
 
         if is_spare {
@@ -454,32 +373,14 @@ impl<'a> Volume<'a> {
         Ok(())
     }
 
-    /// Writes the founded-file. The member must not start before.
-    pub(super) fn remember(&self) -> Result<(), StartError> {
-        let text = self.text_of_memory();
-        let Some(path) = self
-            .options
-            .formation
-            .founded_file
-            .as_ref()
-            .filter(|_| self.memory.as_ref() != Some(&text))
-        else {
-            return Ok(());
-        };
-        let written =
-            std::path::absolute(path).and_then(|path| replace_file_durably(&RealDisk, &path, &text));
-        written.map_err(|error| unusable_file(path, &error))
-    }
-
     fn store(&mut self, identity: Identity) -> Result<(), StartError> {
         directory::store_first_identity(self.dir(), &self.claim, &identity)?;
         self.identity = Some(identity);
         Ok(())
     }
 
-    fn unusable(&self, why: String) -> StartError {
-        let dir = self.options.data_dir.clone();
-        StartError::Directory { dir, why }
+    pub(super) fn unusable(&self, why: String) -> StartError {
+        StartError::directory(&self.options, why)
     }
 }
 
@@ -516,22 +417,6 @@ pub(super) fn listing(options: &MemberOptions) -> Vec<(PathBuf, u64)> {
         }
     }
     found
-}
-
-/// A missing directory may be a disk that is not mounted, so it does not count as a missing file.
-fn read_memory(path: &Path) -> Result<Option<Vec<u8>>, StartError> {
-    let look = || {
-        std::fs::metadata(std::path::absolute(path)?.parent().unwrap_or(path))?;
-        read_file(&RealDisk, path, 64 << 10)
-    };
-    look().map_err(|error| unusable_file(path, &error))
-}
-
-fn unusable_file(path: &Path, error: &io::Error) -> StartError {
-    StartError::Other(format!(
-        "founded-file {}: {error}; its directory must exist, and this user must be able to write there",
-        path.display()
-    ))
 }
 
 #[cfg(test)]
