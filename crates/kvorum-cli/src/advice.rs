@@ -9,9 +9,12 @@ use crate::escape::shell_word;
 use crate::member_settings;
 
 const PROGRAM: &str = "kvorum";
+/// A waiting member gives this placeholder as the endpoint of a command that it cannot serve itself.
+const OTHER_MEMBER: &str = "OTHER_MEMBER";
 
 static DEFINITION: OnceLock<fn() -> clap::Command> = OnceLock::new();
 static CONNECTION: OnceLock<Vec<String>> = OnceLock::new();
+static ENDPOINT_COUNT: OnceLock<usize> = OnceLock::new();
 
 /// Records the program's definition, which says what commands connect to a cluster. It is built only if there is advice.
 pub fn set_definition(definition: fn() -> clap::Command) {
@@ -19,7 +22,8 @@ pub fn set_definition(definition: fn() -> clap::Command) {
 }
 
 /// Records the options with which this process connects. Only the first call counts.
-pub(crate) fn set_connection(words: impl FnOnce() -> Vec<String>) {
+pub(crate) fn set_connection(endpoint_count: usize, words: impl FnOnce() -> Vec<String>) {
+    ENDPOINT_COUNT.get_or_init(|| endpoint_count);
     CONNECTION.get_or_init(words);
 }
 
@@ -28,6 +32,13 @@ pub fn command(line: &str) -> String {
     let (Some(definition), Some(words)) = (DEFINITION.get(), CONNECTION.get()) else {
         return line.to_owned();
     };
+    if let Some((bare, OTHER_MEMBER)) = line.split_once(" --endpoints ") {
+        // With several endpoints, the command finds a serving member by itself.
+        return match ENDPOINT_COUNT.get() {
+            Some(2..) => command(bare),
+            _ => command_at(bare, &[OTHER_MEMBER.to_owned()]),
+        };
+    }
     let program = definition();
     if let Some(settings) = member_settings::in_use()
         && let Some((command, _)) = unbound_command(line, &program)
@@ -157,7 +168,7 @@ mod tests {
 
     #[test]
     fn only_commands_for_the_callers_cluster_get_its_options() {
-        set_connection(|| vec!["--context".to_owned(), "staging".to_owned()]);
+        set_connection(1, || vec!["--context".to_owned(), "staging".to_owned()]);
         set_definition(|| {
             let client = |name| Command::new(name).arg(Arg::new("context").long("context"));
             let member = Command::new("member").subcommand(client("remove"));

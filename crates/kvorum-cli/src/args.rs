@@ -171,7 +171,7 @@ impl ClientArgs {
 
     /// The credentials and certificates of the user. Reads the password from standard input if it was not given.
     pub fn identity(&self) -> Result<Identity, Failure> {
-        crate::advice::set_connection(|| self.connection_words());
+        crate::advice::set_connection(self.given_endpoints().len(), || self.connection_words());
         Ok(Identity {
             credentials: self.user.as_ref().map(UserArg::credentials).transpose()?,
             tls: (&self.tls).into(),

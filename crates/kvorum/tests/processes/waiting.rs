@@ -179,7 +179,16 @@ async fn replaced_member_joins_after_damage_and_after_listening_in_vain() {
         .await;
     let doctor = try_run(&["doctor", "--endpoints", &cluster.members[0].client]).await;
     assert!(doctor.stdout.contains("corrupt"), "{doctor:?}");
-    operate(&cluster, "member replace n3").await;
+
+    // The advised command must not go to the waiting member alone.
+    let all = cluster.endpoints(2).join(",");
+    for (given, advised) in [(&cluster.members[2].client, "OTHER_MEMBER"), (&all, all.as_str())] {
+        let status = try_run(&["status", "--endpoints", given]).await;
+        let advice = format!("`kvorum member replace n3 --endpoints {advised}`");
+        assert!(status.stdout.contains(&advice), "{status:?}");
+    }
+    let replaced = try_run(&["member", "replace", "n3", "--endpoints", &all]).await;
+    assert!(replaced.stderr.contains("kvorum serve --name n3"), "{replaced:?}");
     votes_with_key(&mut cluster.members[2]).await;
     assert!(cluster.members[2].data_dir.join("set-aside-1/log").exists());
 
