@@ -18,6 +18,7 @@ pub(crate) mod aside;
 pub(crate) mod claim;
 mod damaged_log;
 pub(crate) mod damaged_store;
+pub(crate) mod duplicate;
 pub(crate) mod fence;
 pub(crate) mod free;
 pub(crate) mod identity;

@@ -62,6 +62,8 @@ pub struct Links {
     rivals: Rivals,
     outages: Outages,
     verdicts: Verdicts,
+    /// Whether any peer has accepted a connection of this process.
+    was_accepted: bool,
     /// Set while all peers are asked whether this member was removed: the number of rounds, and the pauses between
     /// them.
     inquiry: Option<(u32, Backoff)>,
@@ -82,6 +84,7 @@ impl Links {
             rivals: Rivals::default(),
             outages: Outages::default(),
             verdicts: Verdicts::default(),
+            was_accepted: false,
             inquiry: None,
         }
     }
@@ -284,6 +287,12 @@ impl Links {
         self.processes.insert(hello.member, process);
     }
 
+    /// Whether this process must stop for good if a peer knows another one with its data. That one acknowledges writes that this
+    /// one lacks. Only a newcomer stops, so that a copy cannot end its running original.
+    pub fn yields_to_duplicate(&self) -> bool {
+        !self.was_accepted && self.own().cluster_uuid != 0
+    }
+
     /// Whether a peer answers and refuses this member. Then the cluster is not lost.
     pub fn is_refused(&self) -> bool {
         self.outages.has_refusal()
@@ -342,6 +351,7 @@ impl Links {
             addresses.push(address.to_owned());
             self.take_for(answer, addresses);
         }
+        self.was_accepted = true;
         self.hear_of(answer);
         self.hear(peer, address, Some((Responder::Member(peer), Verdict::Accepted)));
         Ok(self.outages.connect(peer))
@@ -523,6 +533,24 @@ mod tests {
         assert!(links.check(0, 2, 8).is_ok());
         let refused = links.check(0, 2, 7).unwrap_err().to_string();
         assert!(refused.contains("at c:1: stop one of the two"), "{refused}");
+    }
+
+    #[test]
+    fn only_a_process_that_no_peer_has_accepted_yields_to_its_duplicate() {
+        let mut links = Links::new(
+            Hello {
+                cluster_uuid: 5,
+                ..links().own().clone()
+            },
+            BTreeMap::new(),
+        );
+        assert!(links.yields_to_duplicate());
+        let answer = Hello {
+            cluster_uuid: 5,
+            ..process(2, 7, "b:1")
+        };
+        links.opened(2, "b:1", &answer).unwrap();
+        assert!(!links.yields_to_duplicate());
     }
 
     /// The others must connect to a member again after a copy of it has run while it was suspended.

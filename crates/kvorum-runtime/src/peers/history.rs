@@ -26,9 +26,10 @@ use tonic::{Code, Request, Response, Status};
 
 use self::copies::Examined;
 use crate::clock;
-use crate::directory::yielded;
+use crate::directory::{duplicate, yielded};
 use crate::ending::End;
 use crate::peers::dial::{CONNECT_TIMEOUT, explained, unary};
+use crate::peers::refusals::Ground;
 use crate::peers::{PeerNet, Shared};
 
 /// Between two comparisons with one peer.
@@ -316,6 +317,24 @@ impl Shared {
                 );
             }
             (self.on_end)(End::Stranger(yielded::advice(dir, &hello.name, &cause)));
+        });
+    }
+
+    /// Stops this member for good if `refusal` shows that it was started beside another process with the same data.
+    pub(super) fn yield_if_duplicate(&self, refusal: &Status) {
+        let own = self.links().own().clone();
+        if Ground::against(own.member, refusal) != Ground::Doubled(own.member)
+            || !self.links().yields_to_duplicate()
+        {
+            return;
+        }
+        let dir = &self.history.data_dir;
+        self.history.yielding.call_once(|| {
+            tracing::error!("{}", refusal.message());
+            if let Err(error) = duplicate::note(dir, own.incarnation) {
+                tracing::error!("cannot note in the data directory that it is a second copy: {error}");
+            }
+            (self.on_end)(End::Stranger(duplicate::advice(&own.name)));
         });
     }
 }

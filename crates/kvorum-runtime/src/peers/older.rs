@@ -107,7 +107,7 @@ pub(super) fn rejection_text(ground: Ground, text: String) -> String {
         Ground::LostData(member) => format!("member {member:016x} "),
         Ground::OtherFounders => OTHER_CLUSTER.to_owned(),
         Ground::OtherHistory if !text.contains(OTHER_HISTORY) => format!("it {OTHER_HISTORY}"),
-        Ground::OtherHistory | Ground::Other => return text,
+        Ground::OtherHistory | Ground::Doubled(_) | Ground::Other => return text,
     };
     if text.starts_with(&opening) {
         text

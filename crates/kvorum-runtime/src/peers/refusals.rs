@@ -22,6 +22,7 @@ const MEMBER_ID: &str = "kvorum-member-id-bin";
 pub(crate) enum Ground {
     Removed(u64),
     LostData(u64),
+    Doubled(u64),
     OtherFounders,
     OtherHistory,
     Other,
@@ -32,6 +33,7 @@ impl Ground {
         match *rejection {
             Rejection::Removed(member) => Ground::Removed(member),
             Rejection::LostData { member, .. } => Ground::LostData(member),
+            Rejection::Doubled { member, .. } => Ground::Doubled(member),
             Rejection::OtherFounders => Ground::OtherFounders,
             Rejection::OtherHistory(_) => Ground::OtherHistory,
             _ => Ground::Other,
@@ -42,6 +44,7 @@ impl Ground {
         match self {
             Ground::Removed(member) => format!("removed-{member:x}"),
             Ground::LostData(member) => format!("lost-data-{member:x}"),
+            Ground::Doubled(member) => format!("doubled-{member:x}"),
             Ground::OtherFounders => "other-founders".to_owned(),
             Ground::OtherHistory => "other-history".to_owned(),
             Ground::Other => "rejected".to_owned(),
@@ -56,6 +59,7 @@ impl Ground {
         [
             Ground::Removed(own),
             Ground::LostData(own),
+            Ground::Doubled(own),
             Ground::OtherFounders,
             Ground::OtherHistory,
         ]
@@ -108,7 +112,7 @@ fn verdict(refusal: &Status, own: u64) -> Option<Verdict> {
         (_, Some(uuid)) => Some(Verdict::OtherCluster(u128::from_be_bytes(uuid))),
         (Ground::OtherFounders, None) => Some(Verdict::OtherCluster(0)),
         (Ground::OtherHistory, None) => Some(Verdict::OtherHistory),
-        (Ground::LostData(_) | Ground::Other, None) => None,
+        (Ground::LostData(_) | Ground::Doubled(_) | Ground::Other, None) => None,
     }
 }
 
