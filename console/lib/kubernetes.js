@@ -16,7 +16,10 @@ const HIDDEN = "(hidden)";
 
 /** @type {Record<string, import("./protobuf.js").Reader>} The messages that Kubernetes shows as one value. */
 const READERS = {
-  time: (fields) => new Date(Number(fieldOf(fields, 1)) * 1000).toJSON()?.replace(".000", "") ?? undefined,
+  time(fields) {
+    const fraction = `.${String(Number(fieldOf(fields, 2) ?? 0)).padStart(9, "0")}`.replace(/\.?0+$/, "");
+    return new Date(Number(fieldOf(fields, 1)) * 1000).toJSON()?.replace(".000", fraction) ?? undefined;
+  },
   quantity: (fields) => textOf(fieldOf(fields, 1)),
   intOrText(fields) {
     const number = fieldOf(fields, 2);

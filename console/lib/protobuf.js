@@ -7,7 +7,7 @@ import { toEscaped, toPlainText } from "./bytes.js";
  * @typedef {Map<number, Declaration>} Schema by field number
  * @typedef {(fields: Field[]) => unknown} Reader turns a message into a value, such as a time; `undefined`: not set
  * @typedef {Schema | Reader | "text" | "int" | "bool"} Type
- * @typedef {{ name: string, type?: Type, form?: string }} Declaration `form` is explained at `schemasOf`
+ * @typedef {{ name: string, type?: Type, form?: string }} Declaration `form` is the mark after the name
  */
 
 const DECLARATION = /^(\d+)=(\w*)(\[\]|\{\}|\?|\*)?(?::(\w+))?$/;
@@ -56,10 +56,7 @@ export const fieldOf = (fields, number) => fields?.findLast(({ field }) => field
 export const textOf = (value = "") => toPlainText(String(value)) ?? toEscaped(String(value), "\n\t");
 
 /**
- * Schemas from a table of messages. A message is a list of `NUMBER=NAME:TYPE`. TYPE is `int`, `bool`, a reader or
- * another message; without it, the field is text. `NAME[]` is repeated, `NAME{}` is a map with values of TYPE, and
- * `NAME?` is left out if it is 0 or false. `*` in place of a name puts the fields of TYPE into the message itself.
- *
+ * Schemas from a table of messages, in the notation that `kubernetes-fields.js` explains.
  * @param {Record<string, string>} table
  * @param {Record<string, Reader>} readers
  */

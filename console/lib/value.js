@@ -89,6 +89,7 @@ export function readValue(bytes, wanted = {}) {
     return /^[[{]/.test(json) ? { kind: "JSON", best: "JSON", forms } : { kind: "text", best: "Text", forms };
   }
   if (bytes.startsWith("k8s:enc:")) return { kind: "encrypted by Kubernetes", best: "Hex", forms: raw };
+  if (bytes.startsWith("\0k8s")) return { kind: "compressed by Kubernetes", best: "Hex", forms: raw };
   if (text === null || bytes.includes("\0")) return { kind: "binary", best: "Hex", forms: raw };
   const root = plain?.includes("\n") ? yamlTree(plain)?.[0]?.contents : null;
   if (root && root.kind !== "scalar") return { kind: "YAML", best: "YAML", forms: { ...raw, YAML: raw.Text } };

@@ -141,7 +141,7 @@ def test_kubernetes_object_is_readable(page, store):
     metadata = message((1, b"web"), (2, b""), (3, b"shop"), (11, message((1, b"app"), (2, b"<b>"))))
     body = message((1, metadata), (2, message((1, 3), (9, message((1, b"nested"))))))
     value = b"k8s\0" + message((1, message((1, b"apps/v1"), (2, b"Deployment"))), (2, body))
-    store.put({"k8s/whole": value, "k8s/cut": value[:-3]})
+    store.put({"k8s/whole": value, "k8s/cut": value[:-3], "k8s/compressed": b"\0k8s\x01\x00\x03\x00"})
     page.go("keys", key="k8s/whole")
     page.sees(
         "apiVersion: apps/v1\nkind: Deployment\nmetadata:\n  name: web\n  namespace: shop\n  labels:\n    app: <b>\n"
@@ -150,6 +150,8 @@ def test_kubernetes_object_is_readable(page, store):
     )
     page.go("keys", key="k8s/cut")
     page.sees("000000  6b 38 73 00", VALUE)
+    page.go("keys", key="k8s/compressed")
+    page.sees("compressed by Kubernetes", ".detail")
 
     manager = message((1, b"kubectl"), (7, message((1, b'{"f:spec":{}}'))))
     probe = message((1, message((3, message((1, message((1, 0), (2, 80))))))))

@@ -16,6 +16,7 @@ mod backup;
 mod certificates;
 mod connections;
 mod etcd_files;
+mod kubernetes;
 mod requests;
 mod site;
 mod standby;
@@ -76,6 +77,7 @@ pub fn targets() -> impl Iterator<Item = &'static Target> {
         stored::TARGETS,
         backup::TARGETS,
         etcd_files::TARGETS,
+        kubernetes::TARGETS,
         site::TARGETS,
         standby::TARGETS,
         text::TARGETS,

@@ -1,0 +1,1 @@
+../../console/lib/kubernetes-fields.js
