@@ -9,6 +9,7 @@ pub(crate) mod folders;
 pub(crate) mod guard;
 pub(crate) mod hunks;
 pub(crate) mod json;
+pub(crate) mod objects;
 pub(crate) mod quota;
 pub(crate) mod words;
 

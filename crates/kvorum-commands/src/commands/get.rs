@@ -12,6 +12,7 @@ use kvorum_cli::permitted::RESTRICTED;
 use kvorum_client::proto::etcd;
 use serde_json::json;
 
+use crate::inspect::objects;
 use crate::range::{RangeArgs, count, folder_hint, print_pages};
 use crate::record::{records, revision};
 use crate::{ClientArgs, Format, Output, TIMEOUT, revision_failure, run_client};
@@ -100,6 +101,7 @@ pub(crate) async fn execute(args: GetArgs) -> Result<(), Failure> {
             &mut out,
             |out, kv| match args.client.raw() {
                 true => out.ended(&kv.key).and_then(|()| out.ended(&kv.value)),
+                false if out.is_terminal() => out.pair(&kv.key, &objects::for_get(&kv.value, true)),
                 false => out.pair(&kv.key, &kv.value),
             },
         )
@@ -128,6 +130,7 @@ pub(crate) async fn execute(args: GetArgs) -> Result<(), Failure> {
     match args.client.output {
         Format::Json => {}
         Format::Raw => out.write_all(&out.value(&kv.value))?,
+        Format::Text if out.is_terminal() => out.value_line(&objects::for_get(&kv.value, false))?,
         Format::Text => out.value_line(&kv.value)?,
     }
     out.end()

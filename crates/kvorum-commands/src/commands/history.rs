@@ -17,7 +17,7 @@ use kvorum_client::proto::mvcc::event::EventType;
 use kvorum_client::proto::v1::{ChangesRequest, MomentRequest, moment_request};
 use kvorum_client::{Client, Code as GrpcCode, Error, ErrorKind, WatchItem, WatchOptions};
 
-use self::lines::Columns;
+use self::lines::{Columns, Lines};
 use crate::commands::backup::KeyArgs;
 use crate::inspect::changes::{self, Span, Versions};
 use crate::inspect::command_line::CommandLine;
@@ -127,10 +127,11 @@ pub(crate) async fn execute(args: HistoryArgs) -> Result<(), Failure> {
         has_author: args.authors || (out.is_terminal() && versions.has_authors()),
     };
 
+    let mut lines = Lines::new(columns);
     let mut printed = Printed(span.after);
     let mut print = |events: &[Event]| {
         for event in events.iter().filter(|event| printed.is_next(event)) {
-            columns.print(&mut out, event, versions.at(revision_of(event)))?;
+            lines.print(&mut out, event, versions.at(revision_of(event)))?;
         }
         Ok::<_, Failure>(())
     };

@@ -13,6 +13,7 @@ use kvorum_cli::permitted::{Permitted, RESTRICTED};
 use kvorum_client::proto::auth::permission::Type;
 use kvorum_client::proto::v1::{Match, SearchRequest};
 use kvorum_client::{Client, Code, Error, prefix_range};
+use kvorum_kubernetes::secret::{self, HIDDEN};
 use serde_json::json;
 
 use crate::inspect::command_line::CommandLine;
@@ -177,6 +178,7 @@ impl Search<'_> {
             let key = self.out.escaped_key(&found.key);
             let value = excerpt(&found.excerpt, found.excerpt_offset, found.value_bytes);
             return match found.in_value {
+                true if secret::is_key(&found.key) => Ok(writeln!(self.out, "{key}\t{HIDDEN}")?),
                 true => Ok(writeln!(self.out, "{key}\t{value}")?),
                 false => self.out.line(key.as_bytes()),
             };

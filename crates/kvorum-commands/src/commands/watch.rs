@@ -12,6 +12,7 @@ use kvorum_client::proto::mvcc;
 use kvorum_client::{WatchItem, WatchOptions};
 use serde::Serialize;
 
+use crate::inspect::objects::{self, Stored};
 use crate::range::{RangeArgs, note_folder};
 use crate::record::{ExportLine, Record};
 use crate::{ClientArgs, Output, TIMEOUT, run_client};
@@ -156,11 +157,24 @@ fn print(out: &mut Output, event: &mvcc::Event, json: bool) -> Result<(), Failur
         out.key_line(&kv.key)?;
     } else {
         out.write_all(b"PUT\t")?;
-        out.pair(&kv.key, &kv.value)?;
+        print_record(out, kv)?;
     }
     if let Some(prev) = &event.prev_kv {
         out.write_all(b"PREV\t")?;
-        out.pair(&prev.key, &prev.value)?;
+        print_record(out, prev)?;
+    }
+    Ok(())
+}
+
+/// A terminal gets Kubernetes' objects decoded, and without the data of Secrets.
+fn print_record(out: &mut Output, kv: &mvcc::KeyValue) -> Result<(), Failure> {
+    let stored = out.is_terminal().then(|| Stored::of(&kv.value)).flatten();
+    let Some(stored) = stored.filter(|stored| !stored.is_plain()) else {
+        return out.pair(&kv.key, &kv.value);
+    };
+    out.pair(&kv.key, stored.summary(kv.value.len() as u64).as_bytes())?;
+    if let Stored::Object(object) = stored {
+        objects::print_fields(out, &object)?;
     }
     Ok(())
 }

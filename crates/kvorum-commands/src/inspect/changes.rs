@@ -8,10 +8,11 @@ use kvorum_cli::moment::format_time;
 use kvorum_client::proto::current::Version;
 use kvorum_client::proto::v1::{ChangesRequest, VersionsRequest};
 use kvorum_client::{Error, Inspect};
+use kvorum_kubernetes::Object;
 
 use super::authors;
 use super::json::{self, with_bytes};
-use super::words::{PREVIEW_BYTES, RESTRICTED, below, number, preview};
+use super::words::{PREVIEW_BYTES, RESTRICTED, below, is_whole, number, preview};
 use crate::Output;
 
 /// The changes of one revision that a terminal shows.
@@ -77,10 +78,16 @@ pub async fn print(
         revision: span.until.unwrap_or(0),
         start: Bytes::new(),
         limit: PAGE_VERSIONS,
-        value_bytes_max: printer.value_bytes_max(),
+        value_bytes_max: if is_json { u32::MAX } else { PREVIEW_BYTES as u32 },
     };
     let is_restricted = loop {
         let page = inspect.current_changes(request.clone()).await?;
+        // Only Kubernetes' objects are needed in full, so other applications' large values stay on the server.
+        let is_cut_object = |change: &Version| !is_whole(change) && Object::may_begin_with(&change.value);
+        if request.value_bytes_max < u32::MAX && page.changes.iter().any(is_cut_object) {
+            request.value_bytes_max = u32::MAX;
+            continue;
+        }
         printer.print(&page.changes)?;
         if page.next.is_empty() {
             break page.is_restricted;
@@ -116,15 +123,6 @@ impl PrefixPrinter {
             is_json,
             group: Group::default(),
             newest: None,
-        }
-    }
-
-    /// How much of each value is printed.
-    pub fn value_bytes_max(&self) -> u32 {
-        if self.is_json {
-            u32::MAX
-        } else {
-            PREVIEW_BYTES as u32
         }
     }
 

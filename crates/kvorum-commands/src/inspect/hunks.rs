@@ -8,9 +8,10 @@ use kvorum_client::proto::current::Version;
 use similar::algorithms::{Capture, Replace, myers};
 use similar::{DiffOp, DiffTag, group_diff_ops};
 
+use super::objects::{self, Stored};
 use super::words::{PREVIEW_BYTES, is_whole};
 
-const INDENT: &str = "    ";
+pub const INDENT: &str = "    ";
 /// The unchanged lines before and after a change.
 const CONTEXT_LINES: usize = 2;
 /// The search for the shortest diff can take quadratic time. After this limit, the remaining lines count as replaced, so the
@@ -26,10 +27,25 @@ pub fn print_versions(out: &mut impl Write, from: Option<&Version>, to: Option<&
     }
 }
 
+/// Prints the changed fields of a Kubernetes object, or the changed lines of another value.
+pub fn print(out: &mut impl Write, from: &[u8], to: &[u8]) -> io::Result<()> {
+    if from == to {
+        return Ok(());
+    }
+    match [from, to].map(Stored::of) {
+        [Some(Stored::Object(from)), Some(Stored::Object(to))] => objects::print_changes(out, &from, &to),
+        sides if sides.iter().flatten().all(Stored::is_plain) => print_text(out, from, to),
+        _ => writeln!(
+            out,
+            "{INDENT}(the values differ, but their fields cannot be compared)"
+        ),
+    }
+}
+
 /// Prints all changed lines as the indented hunks of a unified diff. Prints nothing for two short lines, because
 /// [`super::words::change`] shows all that differs in them.
-pub fn print(out: &mut impl Write, from: &[u8], to: &[u8]) -> io::Result<()> {
-    if from == to || (is_short_line(from) && is_short_line(to)) {
+pub fn print_text(out: &mut impl Write, from: &[u8], to: &[u8]) -> io::Result<()> {
+    if is_short_line(from) && is_short_line(to) {
         return Ok(());
     }
     let (Some(from), Some(to)) = (lines(from), lines(to)) else {

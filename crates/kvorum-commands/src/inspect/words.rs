@@ -7,6 +7,8 @@ use kvorum_client::proto::current::Version;
 use kvorum_client::proto::v1::MomentResponse;
 pub use kvorum_metrics::rounded_size as size;
 
+use super::objects::Stored;
+
 /// The bytes of a value that a line shows.
 pub const PREVIEW_BYTES: usize = 60;
 
@@ -60,8 +62,11 @@ pub fn excerpt(mut part: &[u8], offset: u64, value_bytes: u64) -> String {
     )
 }
 
-/// The value from `offset` on, as far as a line shows it; with its size if it is cut.
+/// The value from `offset` on, as far as a line shows it; with its size if it is cut. Kubernetes' values are named instead.
 pub fn preview(version: &Version, offset: usize) -> String {
+    if let Some(stored) = Stored::of(&version.value) {
+        return stored.summary(version.value_bytes);
+    }
     let part = version.value.get(offset..).unwrap_or_default();
     let part = &part[..part.len().min(PREVIEW_BYTES)];
     let text = excerpt(part, offset as u64, version.value_bytes);

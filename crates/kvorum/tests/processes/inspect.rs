@@ -8,6 +8,7 @@ mod git;
 mod grammar;
 mod input;
 mod looking;
+mod objects;
 mod targets;
 mod terminal;
 mod undo;
@@ -122,6 +123,7 @@ async fn commands_show_what_is_in_the_store() {
     looking::top_names_the_busiest_key(&shell).await;
     terminal::odd_keys_stay_text_and_can_be_typed(&shell).await;
     looking::revisions_have_times(&shell).await;
+    objects::objects_are_readable_and_only_get_shows_a_secret(&shell).await;
 }
 
 #[tokio::test]

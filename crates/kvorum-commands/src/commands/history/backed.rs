@@ -11,7 +11,7 @@ use kvorum_client::proto::mvcc::{Event, KeyValue};
 use kvorum_options::backup::BackupMoment;
 use kvorum_runtime::restore::{Backup, ChangeLog, ChangeQuery};
 
-use super::lines::Columns;
+use super::lines::{Columns, Lines};
 use super::{HistoryArgs, print_undo};
 use crate::commands::backup::{self, failure};
 use crate::inspect::changes::PrefixPrinter;
@@ -50,7 +50,7 @@ fn print_prefix(
     let query = ChangeQuery {
         key: prefix.clone(),
         is_prefix: true,
-        value_bytes_max: printer.value_bytes_max() as usize,
+        value_bytes_max: usize::MAX,
     };
     let mut log = open(args, archive, scratch, query)?;
     while let Some(page) = next_page(&mut log)? {
@@ -76,11 +76,12 @@ fn print_key(args: &HistoryArgs, archive: &Archive, scratch: &Scratch, key: &Byt
         has_time: args.times,
         has_author: args.authors || out.is_terminal(),
     };
+    let mut lines = Lines::new(columns);
     let mut newest = None;
     while let Some(page) = next_page(&mut log)? {
         for version in &page {
             newest = Some(version.revision);
-            columns.print(&mut out, &event_of(version), Some(version))?;
+            lines.print(&mut out, &event_of(version), Some(version))?;
         }
         out.flush()?;
     }

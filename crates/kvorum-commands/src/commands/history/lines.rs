@@ -1,4 +1,6 @@
 //! The lines of `history KEY`. The value comes last and is not escaped in a pipe, so a script gets only the columns that it asks for.
+//!
+//! A Kubernetes object is named on its line, and its fields follow: first all of them, and then those that changed.
 
 use std::io::Write;
 
@@ -7,11 +9,13 @@ use kvorum_cli::moment::format_time;
 use kvorum_client::proto::current::Version;
 use kvorum_client::proto::mvcc::Event;
 use kvorum_client::proto::mvcc::event::EventType;
+use kvorum_kubernetes::Object;
 use serde_json::{Map, Value};
 
 use crate::Output;
 use crate::commands::watch::to_json;
 use crate::inspect::authors;
+use crate::inspect::objects::{self, Stored};
 
 /// What a line has beside the revision, the type of the event, and the value.
 pub(super) struct Columns {
@@ -31,30 +35,69 @@ struct JsonLine<E> {
     author: Map<String, Value>,
 }
 
-impl Columns {
+/// Prints the versions of one key, the oldest first.
+pub(super) struct Lines {
+    columns: Columns,
+    /// The object in the version that was printed last.
+    previous: Option<Object>,
+}
+
+impl Lines {
+    pub fn new(columns: Columns) -> Lines {
+        Lines {
+            columns,
+            previous: None,
+        }
+    }
+
     /// Prints an event with the time and the author of its version.
-    pub fn print(&self, out: &mut Output, event: &Event, version: Option<&Version>) -> Result<(), Failure> {
+    pub fn print(
+        &mut self,
+        out: &mut Output,
+        event: &Event,
+        version: Option<&Version>,
+    ) -> Result<(), Failure> {
         let time_ms = version.map_or(0, |version| version.time_ms);
-        if self.is_json {
+        if self.columns.is_json {
             return out.json(&JsonLine {
                 event: to_json(event)?,
-                time_ms: self.has_time.then_some(time_ms),
+                time_ms: self.columns.has_time.then_some(time_ms),
                 author: version.map(authors::fields).unwrap_or_default(),
             });
         }
 
         let kv = event.kv.clone().unwrap_or_default();
         write!(out, "{}\t", kv.mod_revision)?;
-        if self.has_time {
+        if self.columns.has_time {
             write!(out, "{}\t", format_time(time_ms))?;
         }
-        if self.has_author {
+        if self.columns.has_author {
             let author = version.and_then(authors::text);
             write!(out, "{}\t", author.as_deref().unwrap_or("-"))?;
         }
         match event.r#type() {
-            EventType::Put => out.pair(b"PUT", &kv.value),
-            EventType::Delete => out.line(b"DELETE"),
+            EventType::Put => self.print_put(out, &kv.value),
+            EventType::Delete => {
+                self.previous = None;
+                out.line(b"DELETE")
+            }
         }
+    }
+
+    fn print_put(&mut self, out: &mut Output, value: &[u8]) -> Result<(), Failure> {
+        let previous = self.previous.take();
+        // A script can read JSON from these lines, so a pipe gets it unchanged.
+        let Some(stored) = Stored::of(value).filter(|stored| out.is_terminal() || !stored.is_plain()) else {
+            return out.pair(b"PUT", value);
+        };
+        writeln!(out, "PUT\t{}", stored.summary(value.len() as u64))?;
+        if let Stored::Object(object) = stored {
+            match previous {
+                Some(previous) => objects::print_changes(out, &previous, &object)?,
+                None => objects::print_fields(out, &object)?,
+            }
+            self.previous = Some(object);
+        }
+        Ok(())
     }
 }
