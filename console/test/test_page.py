@@ -85,14 +85,30 @@ def test_keyboard_reaches_the_content_and_returns_from_a_dialog(blank, store):
     assert blank.driver.switch_to.active_element.text == "New key"
 
 
-def test_views_fit_a_narrow_window(page):
-    page.devtools("Emulation.setDeviceMetricsOverride", width=360, height=800, deviceScaleFactor=1, mobile=False)
+def test_views_fit_a_phone(page, store):
+    def cut_off():
+        return page.run(
+            """return [...document.querySelectorAll('.scroll, .card')]
+              .filter(part => part.scrollWidth > part.clientWidth).map(part => part.ariaLabel ?? part.innerText)"""
+        )
+
+    name = "long" * 30
+    store.put({f"phone/{name}": "1"})
+    page.devtools("Emulation.setDeviceMetricsOverride", width=360, height=640, deviceScaleFactor=1, mobile=False)
     try:
         for view in ("Overview", "Keys", "Raft", "Access"):
             page.click(view, ".sidebar")
             page.sees(view, "h1")
             page.lacks(".skeleton")
             assert page.run("return document.documentElement.scrollWidth") <= 360, view
+
+        page.go("overview")
+        page.sees("leader", "table[aria-label=Members]")
+        assert cut_off() == []
+        page.go("keys", path="phone/")
+        page.lists("Contents", [name])
+        assert cut_off() == []
+        assert page.element(".detail td").rect["y"] < 600, "the first key is on the first screen"
     finally:
         page.devtools("Emulation.clearDeviceMetricsOverride")
 

@@ -115,13 +115,13 @@ export const meter = (share) =>
  */
 export function table(label, headings, rows) {
   const kinds = headings.map((heading) => (heading.startsWith("#") ? "number" : undefined));
+  const names = headings.map((heading) => heading.replace("#", ""));
   return html`
     <div class="scroll" tabindex="0" role="group" aria-label=${label}>
       <table aria-label=${label}>
-        <thead><tr>${headings.map((heading, at) =>
-          html`<th scope="col" class=${kinds[at]}>${heading.replace("#", "")}</th>`)}</tr></thead>
-        <tbody>${rows.map((row) =>
-          html`<tr>${row.map((cell, at) => html`<td class=${kinds[at]}>${cell}</td>`)}</tr>`)}</tbody>
+        <thead><tr>${names.map((name, at) => html`<th scope="col" class=${kinds[at]}>${name}</th>`)}</tr></thead>
+        <tbody>${rows.map((row) => html`<tr>${row.map((cell, at) =>
+          html`<td class=${kinds[at]} data-heading=${names[at]}>${cell}</td>`)}</tr>`)}</tbody>
       </table>
     </div>`;
 }

@@ -42,6 +42,7 @@ pub(super) const FILES: &[(&str, &[u8])] = files![
     "style/frame.css",
     "style/keys.css",
     "style/parts.css",
+    "style/phone.css",
     "ui/chart.js",
     "ui/code.js",
     "ui/dialog.js",
