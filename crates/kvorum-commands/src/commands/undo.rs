@@ -2,8 +2,10 @@
 //!
 //! It goes through the keys twice, page by page: for the plan, and to write. Both passes use the same three revisions, so the
 //! second one reverts only what the first one showed, and the command can be repeated with them after any failure.
+//! `--namespace` has a plan of its own, in [`kubernetes`].
 
 mod backed;
+mod kubernetes;
 mod tally;
 
 use std::ffi::OsString;
@@ -16,7 +18,7 @@ use kvorum_cli::failure::{Code, Failure};
 use kvorum_cli::help::example;
 use kvorum_cli::moment::{self, Moment, Resolver};
 use kvorum_cli::progress::Steps;
-use kvorum_client::proto::current::Difference;
+use kvorum_client::proto::current::{Difference, UndoResponse};
 use kvorum_client::proto::v1::{MomentResponse, UndoRequest, VersionsRequest};
 use kvorum_client::{Client, Inspect};
 use serde_json::json;
@@ -49,6 +51,7 @@ Exit code 1 if a key was not reverted.";
     "kvorum undo app/ --since 15m",
     "kvorum undo app/ --since 41 --until 42 --yes",
     "kvorum undo app/config --exact --since yesterday --from s3://backups/kvorum",
+    "kvorum undo /registry/ --namespace shop --since 3m",
 ]))]
 #[command(after_help = format!("{AFTER_HELP}\n{}", moment::HELP))]
 pub struct UndoArgs {
@@ -67,10 +70,13 @@ pub struct UndoArgs {
     from: Option<String>,
     #[command(flatten)]
     key: KeyArgs,
+    /// Restore only the deleted objects of this Kubernetes namespace, and overwrite nothing. PREFIX is the API server's, usually /registry/
+    #[arg(long, value_name = "NAME", value_parser = kubernetes::parse_name, conflicts_with_all = ["exact", "include_leased", "plan_rev"])]
+    namespace: Option<String>,
     /// Do not ask. Without it, nothing is written unless input and output are terminals
     #[arg(short, long)]
     yes: bool,
-    /// Overwrite the conflicts, too
+    /// Overwrite the conflicts, too. With --namespace, restore objects that were deleted again after an undo
     #[arg(long)]
     force: bool,
     /// Also delete and overwrite keys that have a live lease now. Holders of locks among them lose their locks
@@ -94,6 +100,35 @@ pub struct UndoArgs {
     pub client: ClientArgs,
 }
 
+impl UndoArgs {
+    /// A user who is asked sees the plan as text, even with JSON output.
+    fn shows_text_plan(&self) -> bool {
+        !self.client.json() || (!self.yes && !self.dry_run && guard::can_ask())
+    }
+
+    async fn is_confirmed(&self, question: &str) -> Result<bool, Failure> {
+        Ok(self.yes || (guard::can_ask() && guard::ask(question).await?))
+    }
+
+    /// This command with revisions in place of its moments, and without a question.
+    fn command(&self, prefix: &[u8], since: i64, until: Option<i64>, plan_rev: Option<i64>) -> String {
+        let key_file = self.from.as_ref().and(self.key.backup_key_file.as_ref());
+        CommandLine::new("undo", &[prefix])
+            .flag("--exact", self.exact)
+            .option("--namespace", self.namespace.as_ref())
+            .option("--from", self.from.as_ref())
+            .option("--backup-key-file", key_file.map(|path| path.display()))
+            .option("--since", Some(since))
+            .option("--until", until)
+            .option("--plan-rev", plan_rev)
+            .flag("--force", self.force)
+            .flag("--include-leased", self.include_leased)
+            .flag("--yes", true)
+            .flag("-o json", self.client.json())
+            .for_client(&self.client)
+    }
+}
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Pass {
     Plan,
@@ -104,7 +139,7 @@ struct Undo<'a> {
     args: &'a UndoArgs,
     inspect: Inspect,
     backed: Option<Backed>,
-    /// The prefix and the revisions.
+    /// The prefix and the revisions. It has `force` if its one key only seems to be in conflict.
     request: UndoRequest,
     is_restricted: bool,
     out: Output,
@@ -118,6 +153,15 @@ async fn execute(args: UndoArgs) -> Result<(), Failure> {
     let prefix = args.syntax.read(args.prefix.clone())?;
     let prefix = if args.exact { key(prefix)? } else { bytes(prefix) };
     let client = args.client.client(LONG_TIMEOUT)?;
+    if let Some(name) = &args.namespace {
+        return kubernetes::undo_namespace(&client, &args, &prefix, name).await;
+    }
+    if !args.exact && matches!(&prefix[..], b"/registry" | b"/registry/") {
+        eprintln!(
+            "warning: this reverts the objects of all Kubernetes namespaces, and deletes new ones; to bring back deleted objects, \
+             add --namespace NAME"
+        );
+    }
     let inspect = client.inspect().include_leased(args.include_leased);
     let mut backed = None;
     let (request, title) = match &args.from {
@@ -144,6 +188,9 @@ async fn execute(args: UndoArgs) -> Result<(), Failure> {
         out: Output::start(),
     };
     undo.say(&title)?;
+    if args.exact {
+        undo.accept_marked_object(&client).await?;
+    }
     let mut plan = Tally::default();
     undo.pass(Pass::Plan, &mut plan, Steps::new("keys planned", None))
         .await?;
@@ -155,7 +202,8 @@ async fn execute(args: UndoArgs) -> Result<(), Failure> {
     }
     undo.show(&plan)?;
     let planned = plan.keys(|kind| undo.reverts(kind));
-    if planned > 0 && !args.dry_run && undo.is_confirmed(planned).await? {
+    let question = format!("Revert {}?", count(planned, "key"));
+    if planned > 0 && !args.dry_run && args.is_confirmed(&question).await? {
         return undo.write(&plan, planned).await;
     }
     undo.report(&plan, None)?;
@@ -165,15 +213,27 @@ async fn execute(args: UndoArgs) -> Result<(), Failure> {
     let outcome = match (args.dry_run, planned) {
         (true, _) => Ok(()),
         (false, 0) => undo.verdict(&plan),
-        (false, _) if guard::can_ask() => Err(Failure::error("cancelled; nothing was written")),
-        (false, _) => Err(Failure::usage(
-            "nothing was written, because there is no terminal to ask on; add --yes",
-        )),
+        (false, _) => Err(unconfirmed()),
     };
     if planned > 0 && (args.dry_run || !guard::can_ask()) {
         eprintln!("to carry out this plan, run:\n  {}", undo.command());
     }
     undo.out.end().and(outcome)
+}
+
+fn unconfirmed() -> Failure {
+    match guard::can_ask() {
+        true => Failure::error("cancelled; nothing was written"),
+        false => Failure::usage("nothing was written, because there is no terminal to ask on; add --yes"),
+    }
+}
+
+/// The exit code of a timeout says that nothing changed, so a command that has written must not end with it.
+fn after_writes(failure: Failure, has_written: bool) -> Failure {
+    match has_written && failure.is_timeout() && !failure.is_unknown() {
+        true => failure.with_code(Code::Error),
+        false => failure,
+    }
 }
 
 /// Any member may get the writes, whichever one made the plan.
@@ -269,6 +329,28 @@ impl Undo<'_> {
         self.out.flush()
     }
 
+    async fn page(&mut self, pass: Pass, request: &UndoRequest) -> Result<UndoResponse, Failure> {
+        match (&mut self.backed, pass) {
+            (None, Pass::Plan) => Ok(self.inspect.current_plan_undo(request.clone()).await?),
+            (None, Pass::Write) => Ok(self.inspect.current_undo(request.clone()).await?),
+            (Some(backed), Pass::Plan) => backed.plan(request).await,
+            (Some(backed), Pass::Write) => backed.undo(request).await,
+        }
+    }
+
+    /// Lifts the conflict of a single key that Kubernetes has marked for deletion and then deleted.
+    async fn accept_marked_object(&mut self, client: &Client) -> Result<(), Failure> {
+        let request = UndoRequest {
+            value_bytes_max: u32::MAX,
+            ..self.request.clone()
+        };
+        if let Some(step) = self.page(Pass::Plan, &request).await?.steps.pop() {
+            self.request.force =
+                kubernetes::exact::is_one_deletion(client, self.args, &request, &step).await?;
+        }
+        Ok(())
+    }
+
     /// Goes through all keys. After a failure, `tally` has the pages before it.
     async fn pass(&mut self, pass: Pass, tally: &mut Tally, mut progress: Steps) -> Result<(), Failure> {
         if self.args.all && self.out.is_terminal() && pass == Pass::Plan {
@@ -276,17 +358,12 @@ impl Undo<'_> {
         }
         let mut request = UndoRequest {
             // The plan is made without force, so that it names the conflicts that will be overwritten.
-            force: self.args.force && pass == Pass::Write,
+            force: self.request.force || (self.args.force && pass == Pass::Write),
             value_bytes_max: if pass == Pass::Plan { PLAN_VALUE_BYTES } else { 0 },
             ..self.request.clone()
         };
         loop {
-            let page = match (&mut self.backed, pass) {
-                (None, Pass::Plan) => self.inspect.current_plan_undo(request.clone()).await?,
-                (None, Pass::Write) => self.inspect.current_undo(request.clone()).await?,
-                (Some(backed), Pass::Plan) => backed.plan(&request).await?,
-                (Some(backed), Pass::Write) => backed.undo(&request).await?,
-            };
+            let page = self.page(pass, &request).await?;
             self.is_restricted |= page.is_restricted;
             for mut step in page.steps {
                 let keys = step.difference.take().unwrap_or_default();
@@ -317,8 +394,7 @@ impl Undo<'_> {
     }
 
     fn show(&mut self, plan: &Tally) -> Result<(), Failure> {
-        let will_ask = !self.args.yes && !self.args.dry_run && guard::can_ask();
-        if !self.args.client.json() || will_ask {
+        if self.args.shows_text_plan() {
             plan.print_plan(&mut self.out, self.args.force)?;
         }
         if self.is_restricted {
@@ -375,11 +451,6 @@ impl Undo<'_> {
         Err(Failure::new(Code::NotFound, missing).advise(advice))
     }
 
-    async fn is_confirmed(&mut self, planned: u64) -> Result<bool, Failure> {
-        Ok(self.args.yes
-            || (guard::can_ask() && guard::ask(&format!("Revert {}?", count(planned, "key"))).await?))
-    }
-
     async fn write(mut self, plan: &Tally, planned: u64) -> Result<(), Failure> {
         // Not before the question: there, Ctrl-C ends the program at once.
         let mut signals = Signals::new()?;
@@ -392,11 +463,7 @@ impl Undo<'_> {
         if let Err(failure) = outcome {
             eprintln!("to finish the undo, run:\n  {}", self.command());
             self.report(plan, Some((&result, false)))?;
-            // Code 5 would say that nothing changed.
-            let failure = match failure.is_timeout() && !failure.is_unknown() && reverted > 0 {
-                true => failure.with_code(Code::Error),
-                false => failure,
-            };
+            let failure = after_writes(failure, reverted > 0);
             let progress = format!("at least {} of {}", number(reverted), count(planned, "key"));
             return Err(failure.context(&format!("undo stopped, {progress} reverted")));
         }
@@ -459,22 +526,9 @@ impl Undo<'_> {
 
     /// The command that carries out this plan, whenever it is run.
     fn command(&self) -> String {
-        let key_file = self
-            .args
-            .from
-            .as_ref()
-            .and(self.args.key.backup_key_file.as_ref());
-        CommandLine::new("undo", &[&self.request.prefix])
-            .flag("--exact", self.args.exact)
-            .option("--from", self.args.from.as_ref())
-            .option("--backup-key-file", key_file.map(|path| path.display()))
-            .option("--since", Some(self.request.to))
-            .option("--until", Some(self.request.until).filter(|until| *until > 0))
-            .option("--plan-rev", Some(self.request.revision))
-            .flag("--force", self.args.force)
-            .flag("--include-leased", self.args.include_leased)
-            .flag("--yes", true)
-            .flag("-o json", self.args.client.json())
-            .for_client(&self.args.client)
+        let request = &self.request;
+        let until = Some(request.until).filter(|until| *until > 0);
+        self.args
+            .command(&request.prefix, request.to, until, Some(request.revision))
     }
 }

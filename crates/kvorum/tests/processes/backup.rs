@@ -2,6 +2,7 @@
 
 mod authors;
 mod copies;
+mod namespace;
 mod restoring;
 
 use std::fs;

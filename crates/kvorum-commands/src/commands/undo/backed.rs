@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use kvorum_api::versions::with_author;
+use kvorum_backup::Archive;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::progress;
 use kvorum_cli::scratch::Scratch;
@@ -83,20 +84,7 @@ impl Backed {
         location: &str,
         prefix: &Bytes,
     ) -> Result<Backed, Failure> {
-        let archive = args.key.open(location)?;
-        let uuid: String = client
-            .status()
-            .await?
-            .cluster_uuid
-            .iter()
-            .map(|byte| format!("{byte:02x}"))
-            .collect();
-        if uuid != archive.cluster() {
-            return Err(Failure::error(format!(
-                "{location} holds the backup of another cluster, or of this one before a restore; restore it beside this \
-                 cluster, and copy the keys with `kvorum export --endpoints RESTORED` and `kvorum import`"
-            )));
-        }
+        let archive = open_own(&client, args, location).await?;
         let range = match args.exact {
             true => KeyRange::point(prefix.clone()),
             false => KeyRange::prefix(prefix),
@@ -110,8 +98,7 @@ impl Backed {
                 "revision {revision} is in the future: the newest is {newest}"
             )));
         }
-        // A backup that stays behind serves too, with less knowledge of the last changes.
-        let _ = tokio::time::timeout(CATCH_UP, backup_reaches(&client, revision)).await;
+        wait_for_backup(&client, revision).await;
         let to = backup::find_within(&archive, args.since).map_err(|failure| failure.context("--since"))?;
         let until = args
             .until
@@ -416,6 +403,30 @@ impl Backed {
         });
         Ok(Some(step))
     }
+}
+
+/// Opens a backup, and fails unless it is this cluster's.
+pub(super) async fn open_own(client: &Client, args: &UndoArgs, location: &str) -> Result<Archive, Failure> {
+    let archive = args.key.open(location)?;
+    let uuid: String = client
+        .status()
+        .await?
+        .cluster_uuid
+        .iter()
+        .map(|byte| format!("{byte:02x}"))
+        .collect();
+    if uuid != archive.cluster() {
+        return Err(Failure::error(format!(
+            "{location} holds the backup of another cluster, or of this one before a restore; restore it beside this \
+             cluster, and copy the keys with `kvorum export --endpoints RESTORED` and `kvorum import`"
+        )));
+    }
+    Ok(archive)
+}
+
+/// Gives the backup a moment to reach `revision`. One that stays behind serves too, with less knowledge of the last changes.
+pub(super) async fn wait_for_backup(client: &Client, revision: i64) {
+    let _ = tokio::time::timeout(CATCH_UP, backup_reaches(client, revision)).await;
 }
 
 /// Waits while the cluster's backup works, and is on its way to `revision`.

@@ -137,10 +137,9 @@ impl Tally {
         groups.map(|(_, group)| group.keys).sum()
     }
 
-    /// Fetches the cut values of the named keys that change, so that the plan can show all changed lines.
+    /// Fetches the cut values of the named keys, so that the plan can decode objects and show all changed lines.
     pub async fn complete_values(&mut self, client: &Client, plan: &UndoRequest) -> Result<(), Failure> {
-        let named = self.0.values_mut().flat_map(|group| &mut group.first);
-        for step in named.filter(|step| existing(&step.before).is_some() && existing(&step.after).is_some()) {
+        for step in self.0.values_mut().flat_map(|group| &mut group.first) {
             for (version, revision) in [(&mut step.before, plan.to), (&mut step.after, plan.revision)] {
                 let Some(version) = version.as_mut().filter(|version| !is_whole(version)) else {
                     continue;

@@ -1,4 +1,4 @@
-//! The changes of a key or prefix between two moments of a backup, for `history --from`.
+//! The changes of a key or prefix between two moments of a backup, for `history --from` and `undo --namespace`.
 //!
 //! The replay repeats the cluster's compactions. So the changes of each batch are read before the next batch is applied, and neither
 //! memory nor temporary space grows with the time between the moments.
@@ -99,7 +99,8 @@ impl ChangeLog {
             _work: work,
         };
         if since.is_none() && !log.query.is_prefix && seen > 0 {
-            log.inherited = log.version_before_compaction().map_err(unreadable)?;
+            // A compaction keeps a key's live version, but not the change that wrote it.
+            log.inherited = log.version_at(&log.query.key, seen)?;
         }
         Ok(log)
     }
@@ -120,6 +121,14 @@ impl ChangeLog {
             }
         }
         Ok(Some(page))
+    }
+
+    /// The version that a change of the latest page has replaced. It may be a deletion.
+    ///
+    /// # Errors
+    /// The scratch directory cannot be read.
+    pub fn version_before(&self, change: &Version) -> Result<Option<Version>, Error> {
+        self.version_at(&change.key, change.revision - 1)
     }
 
     /// The last revision that is covered so far.
@@ -157,13 +166,13 @@ impl ChangeLog {
             .collect())
     }
 
-    /// A compaction keeps a key's live version, but not the change that wrote it.
-    fn version_before_compaction(&self) -> Result<Option<Version>, ReadError> {
-        let part = Part::new(self.seen, Bytes::new(), 1).with_values(self.query.value_bytes_max);
-        let (mut versions, _) = self.inspector().versions(&self.scope(), &part)?;
+    fn version_at(&self, key: &Bytes, revision: Revision) -> Result<Option<Version>, Error> {
+        let part = Part::new(revision, Bytes::new(), 1).with_values(self.query.value_bytes_max);
+        let found = self.inspector().versions(&Scope::key(key.clone()), &part);
+        let (mut versions, _) = found.map_err(unreadable)?;
         Ok(versions
             .pop()
-            .map(|version| version_message(self.query.key.clone(), version)))
+            .map(|version| version_message(key.clone(), version)))
     }
 
     fn inspector(&self) -> Inspector {
