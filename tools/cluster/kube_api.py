@@ -31,6 +31,8 @@ class KubeApi:
         subprocess.run(certify, check=True, stdout=subprocess.DEVNULL)
         self.tls = ssl.create_default_context(cafile=home / "ca.crt")
         (home / "tokens").write_text(f"{self.token},admin,admin,system:masters\n")
+        self.kubeconfig = home / "kubeconfig"
+        self._write_kubeconfig()
         if not store_flags:
             self._start(str(kvorum), "serve", f"--data-dir={home}/store", "--listen-client=127.0.0.1:2379")
         self._start(
@@ -49,6 +51,37 @@ class KubeApi:
             "--service-cluster-ip-range=10.96.0.0/16",
             "--enable-priority-and-fairness=false",
         )
+
+    def start_controller_manager(self, controllers: str) -> None:
+        """The API server must be ready."""
+        self._start(
+            "kube-controller-manager",
+            f"--kubeconfig={self.kubeconfig}",
+            f"--controllers={controllers}",
+            "--leader-elect=false",
+            "--secure-port=0",
+            "--kube-api-qps=200",
+        )
+
+    def _write_kubeconfig(self) -> None:
+        cluster = {"server": f"https://127.0.0.1:{PORT}", "certificate-authority": str(self.home / "ca.crt")}
+        config = {
+            "apiVersion": "v1",
+            "kind": "Config",
+            "clusters": [{"name": "test", "cluster": cluster}],
+            "users": [{"name": "test", "user": {"token": self.token}}],
+            "contexts": [{"name": "test", "context": {"cluster": "test", "user": "test"}}],
+            "current-context": "test",
+        }
+        self.kubeconfig.touch(0o600)
+        self.kubeconfig.write_text(json.dumps(config))
+
+    def is_ready(self) -> bool:
+        try:
+            with self.open("GET", "/readyz") as response:
+                return response.status == 200
+        except OSError:
+            return False
 
     def _start(self, *command: str) -> None:
         with (self.home / f"{Path(command[0]).name}.log").open("w") as log:

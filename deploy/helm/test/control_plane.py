@@ -5,7 +5,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from common import KVORUM, Failure, Json, background, until
-from kube_api import PORT, KubeApi
+from kube_api import KubeApi
 
 CONTROLLERS = (
     "statefulset,deployment,replicaset,job,endpointslice,garbagecollector,pvc-protection,serviceaccount,disruption"
@@ -17,39 +17,10 @@ class Api(KubeApi):
 
     def __init__(self, home: Path) -> None:
         super().__init__(KVORUM, home)
-        self.kubeconfig = home / "kubeconfig"
-        self._write_kubeconfig()
 
     def start_controllers(self) -> None:
-        until("the API server is ready", self._is_ready)
-        self._start(
-            "kube-controller-manager",
-            f"--kubeconfig={self.kubeconfig}",
-            f"--controllers={CONTROLLERS}",
-            "--leader-elect=false",
-            "--secure-port=0",
-            "--kube-api-qps=200",
-        )
-
-    def _write_kubeconfig(self) -> None:
-        cluster = {"server": f"https://127.0.0.1:{PORT}", "certificate-authority": str(self.home / "ca.crt")}
-        config = {
-            "apiVersion": "v1",
-            "kind": "Config",
-            "clusters": [{"name": "test", "cluster": cluster}],
-            "users": [{"name": "test", "user": {"token": self.token}}],
-            "contexts": [{"name": "test", "context": {"cluster": "test", "user": "test"}}],
-            "current-context": "test",
-        }
-        self.kubeconfig.touch(0o600)
-        self.kubeconfig.write_text(json.dumps(config))
-
-    def _is_ready(self) -> bool:
-        try:
-            with self.open("GET", "/readyz") as response:
-                return response.status == 200
-        except OSError:
-            return False
+        until("the API server is ready", self.is_ready)
+        self.start_controller_manager(CONTROLLERS)
 
     def create_namespace(self, name: str) -> None:
         labels = {f"pod-security.kubernetes.io/{mode}": "restricted" for mode in ("enforce", "warn")}
