@@ -102,6 +102,12 @@ impl LazyValue {
         &self.head
     }
 
+    /// The size of the whole value.
+    #[inline]
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// The number of bytes that follow the head.
     #[inline]
     pub fn unread_bytes(&self) -> usize {

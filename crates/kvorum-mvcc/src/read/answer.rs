@@ -12,6 +12,8 @@ use super::{ReadError, Reserve, Source, check_bounds, check_revision, kv_bytes};
 
 /// Records kept beyond twice the limit before a sorted answer is trimmed.
 const TRIM_RECORDS: usize = 1024;
+/// An answer is measured when it meets a record above this size. For smaller records, that would cost more than it saves.
+const MEASURED_RECORD_BYTES: usize = 1024;
 
 /// Answers a read. An answer that would hold more bytes than `reserve` returns is refused.
 pub(crate) fn answer_range(
@@ -49,25 +51,30 @@ pub(crate) fn answer_range(
 
     let (mut kvs, mut count, mut bytes) = (Vec::new(), 0, 0);
     let (mut bytes_max, mut too_large) = (0, false);
+    let mut may_measure = !drop_values && !request.is_filtered() && (push_down || limit == 0);
     let each = if drop_values {
         Source::each_without_value
     } else {
         Source::each
     };
     each(source, &request.range, at, &mut |found| {
-        if counted.is_some() && kvs.len() >= fetch_max {
-            return Ok(ControlFlow::Break(()));
-        }
         count += 1;
         if request.count_only || kvs.len() >= fetch_max {
             return Ok(ControlFlow::Continue(()));
         }
-        let mut kv = found.into_kv()?;
+        let kv = if drop_values {
+            found.without_value()?
+        } else {
+            found.into_kv()?
+        };
         if !request.admits(&kv) {
             return Ok(ControlFlow::Continue(()));
         }
-        if drop_values {
-            drop_value(&mut kv);
+        // The memory for all records is requested early, so that a refusal wastes few reads.
+        let mut least_bytes: usize = 0;
+        if may_measure && kv_bytes(&kv) > MEASURED_RECORD_BYTES {
+            may_measure = false;
+            least_bytes = source.least_bytes(&request.range, at, fetch_max)?;
         }
         bytes += kv_bytes(&kv);
         kvs.push(kv);
@@ -76,11 +83,13 @@ pub(crate) fn answer_range(
             kvs.truncate(limit + 1);
             bytes = kvs.iter().map(kv_bytes).sum();
         }
-        if bytes > bytes_max {
-            bytes_max = reserve(bytes);
+        let needed_bytes = least_bytes.max(bytes);
+        if needed_bytes > bytes_max {
+            bytes_max = reserve(needed_bytes);
         }
-        too_large = bytes > bytes_max;
-        Ok(if too_large {
+        too_large = needed_bytes > bytes_max;
+        let is_complete = counted.is_some() && kvs.len() >= fetch_max;
+        Ok(if too_large || is_complete {
             ControlFlow::Break(())
         } else {
             ControlFlow::Continue(())

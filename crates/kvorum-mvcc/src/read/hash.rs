@@ -159,7 +159,7 @@ fn gather(
         let Found::Stored { key, record } = found? else {
             unreachable!("a view of the store knows only what is stored")
         };
-        let place = (split_data_key(&key)?.1, record_sub(&record)?);
+        let place = (split_data_key(&key)?.1, record_sub(record.head())?);
         if place.0 > compacted || place <= after || place > bound {
             continue;
         }

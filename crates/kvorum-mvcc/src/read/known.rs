@@ -110,11 +110,14 @@ impl<S: Store> ReadView<S> {
             let found = if walked_keys == 0
                 && let Some(Head::Live(kv)) = cache.get(key, hash_of(key), at)
             {
-                Some(kv)
+                Some(Found::Known(kv))
             } else if let Some(large) = indexed.filter(|indexed| indexed.value_bytes >= LARGE_VALUE_BYTES) {
-                self.version(key, large.mod_revision)?
+                // A page that ends before this record needs only its key.
+                let key = data_key(key, large.mod_revision);
+                let record = self.store_view().request(&key)?;
+                record.map(|record| Found::Stored { key, record })
             } else if walk.steps > (walked_keys + 4) * STEPS_AVERAGE_MAX {
-                self.look_up(key, at)?
+                self.look_up(key, at)?.map(Found::Known)
             } else {
                 walked_keys += 1;
                 let kv = walk.to(key)?;
@@ -123,10 +126,10 @@ impl<S: Store> ReadView<S> {
                 if let Some(kv) = kv.as_ref().filter(|_| fills_cache) {
                     cache.offer(key, hash_of(key), &Head::Live(kv.clone()), at);
                 }
-                kv
+                kv.map(Found::Known)
             };
             let found = found.ok_or_else(|| corrupt("a live key has no record"))?;
-            if visit(Found::Known(found))?.is_break() {
+            if visit(found)?.is_break() {
                 return Ok(ControlFlow::Break(()));
             }
         }

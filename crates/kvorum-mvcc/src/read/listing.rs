@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use kvorum_model::{KeyValue, RangeRequest};
 use kvorum_store::{Store, StoreError};
 
-use super::answer::{drop_value, is_plain};
+use super::answer::is_plain;
 use super::{ReadError, ReadView, Source, check_bounds, check_revision};
 use crate::keys::Metadata;
 
@@ -75,10 +75,11 @@ impl<S: Store> ReadView<S> {
                 Self::each
             };
             each(&view, &range, Some(at), &mut |found| {
-                let mut kv = found.into_kv()?;
-                if keys_only {
-                    drop_value(&mut kv);
-                }
+                let kv = if keys_only {
+                    found.without_value()?
+                } else {
+                    found.into_kv()?
+                };
                 left -= 1;
                 Ok(break_if(visit(kv).is_break() || left == 0))
             })
@@ -93,7 +94,7 @@ impl<S: Store> ReadView<S> {
     }
 }
 
-fn break_if(is_done: bool) -> ControlFlow<()> {
+pub(super) fn break_if(is_done: bool) -> ControlFlow<()> {
     match is_done {
         true => ControlFlow::Break(()),
         false => ControlFlow::Continue(()),

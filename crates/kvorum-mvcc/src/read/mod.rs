@@ -64,9 +64,12 @@ pub(crate) fn check_bounds(range: &KeyRange) -> Result<(), Error> {
     Ok(())
 }
 
+/// What a record weighs in an answer beside its key and value.
+const RECORD_OVERHEAD_BYTES: usize = 40;
+
 /// What a record weighs in an answer.
 pub(crate) fn kv_bytes(kv: &KeyValue) -> usize {
-    kv.key.len() + kv.value.len() + 40
+    kv.key.len() + kv.value.len() + RECORD_OVERHEAD_BYTES
 }
 
 /// The revision to read at: `None` for the newest.

@@ -4,21 +4,24 @@ use std::ops::{Bound, ControlFlow};
 
 use bytes::Bytes;
 use kvorum_model::{KeyRange, KeyValue, Revision};
-use kvorum_store::{LazyIter, StoreError, View, work};
+use kvorum_store::{LazyIter, LazyValue, StoreError, View, work};
 
+use super::drop_value;
 use crate::cache::KeyFilter;
 use crate::keys::Metadata;
-use crate::layout::{after, data_bounds, data_key, data_prefix, is_live, only, read_record, split_data_key};
+use crate::layout::{
+    after, data_bounds, data_key, data_prefix, is_live, only, read_head, read_record, split_data_key,
+};
 use crate::state_view::StateView;
 
 /// Versions of one key that are walked over before the rest of them is jumped over. A jump opens the range anew, which
 /// costs as much as about this many steps (measured: 70 us against 0.75 us): at worst, twice the better of the two.
 const STEPS_BEFORE_SEEK: usize = 96;
 
-/// A live record; decoded only if somebody wants to see it.
+/// A live record. It is read and decoded only if somebody wants to see it.
 pub(crate) enum Found {
     /// As the store holds it.
-    Stored { key: Bytes, record: Bytes },
+    Stored { key: Bytes, record: LazyValue },
     /// From memory.
     Known(KeyValue),
 }
@@ -27,10 +30,28 @@ impl Found {
     pub fn into_kv(self) -> Result<KeyValue, StoreError> {
         match self {
             Found::Known(kv) => Ok(kv),
-            Found::Stored { key, record } => read_record(&key, &record)?
-                .ok_or_else(|| crate::layout::corrupt("a deletion passed for a record")),
+            Found::Stored { key, record } => read_record(&key, &record.read()?)?.ok_or_else(not_live),
         }
     }
+
+    /// The record with an empty value. A value that has a file of its own is not read.
+    pub fn without_value(self) -> Result<KeyValue, StoreError> {
+        match self {
+            Found::Known(mut kv) => {
+                drop_value(&mut kv);
+                Ok(kv)
+            }
+            Found::Stored { key, record } => {
+                let (kv, _) = read_head(&key, &record)?.ok_or_else(not_live)?;
+                // The key may be a slice of a block of the store.
+                Ok(Metadata::of(&kv).without_value(Bytes::copy_from_slice(&kv.key)))
+            }
+        }
+    }
+}
+
+fn not_live() -> StoreError {
+    crate::layout::corrupt("a deletion passed for a record")
 }
 
 /// Receives the records of a range, one by one.
@@ -46,6 +67,15 @@ pub(crate) trait Source {
     fn live_keys(&self) -> u64;
     /// How many keys of a range live, now or at an older revision; `None` if only a walk over all of them tells.
     fn count(&self, range: &KeyRange, at: Option<Revision>) -> Option<u64>;
+    /// A lower bound for the size of the first `records_max` records of a range, in bytes. It reads no record.
+    fn least_bytes(
+        &self,
+        _range: &KeyRange,
+        _at: Option<Revision>,
+        _records_max: usize,
+    ) -> Result<usize, StoreError> {
+        Ok(0)
+    }
     /// One key, now or at an older revision.
     fn point(&self, key: &Bytes, at: Option<Revision>) -> Result<Option<KeyValue>, StoreError>;
     /// All keys of a range in order, now or at an older revision, until `visit` breaks off.
@@ -164,10 +194,7 @@ impl<V: View> RawScan<'_, V> {
                 self.live = true;
                 self.in_vain = work::walked() - self.left_live;
                 self.left_live = work::walked();
-                return Ok(Some(Found::Stored {
-                    key,
-                    record: record.read()?,
-                }));
+                return Ok(Some(Found::Stored { key, record }));
             }
         }
         self.in_vain = work::walked() - self.left_live;

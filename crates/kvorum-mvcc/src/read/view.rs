@@ -12,11 +12,11 @@ use kvorum_model::{
 };
 use kvorum_store::{Store, StoreError, View};
 
+use super::listing::break_if;
+use super::{RECORD_OVERHEAD_BYTES, check_revision_in_txn, newest, scan_at, takes_first};
 use super::{
-    ReadError, Reserve, Scan, Source, Visit, answer_range, check_bounds, check_revision, drop_value, holds,
-    kv_bytes,
+    ReadError, Reserve, Scan, Source, Visit, answer_range, check_bounds, check_revision, holds, kv_bytes,
 };
-use super::{check_revision_in_txn, newest, scan_at, takes_first};
 use crate::auth::AuthState;
 use crate::cache::{Head, HeadCache, KeyFilter, hash_of};
 use crate::follow::Following;
@@ -443,15 +443,16 @@ impl<S: Store> ReadView<S> {
             Self::each
         };
         each(self, range, at, &mut |found| {
-            let mut kv = found.into_kv()?;
-            if keys_only {
-                drop_value(&mut kv);
-            }
             if !page.kvs.is_empty() && (page.kvs.len() >= records_max || bytes >= bytes_max) {
                 // The key may be a slice of a block of the store, with a large value.
-                page.next = Some(Bytes::copy_from_slice(&kv.key));
+                page.next = Some(Bytes::copy_from_slice(&found.without_value()?.key));
                 return Ok(ControlFlow::Break(()));
             }
+            let kv = if keys_only {
+                found.without_value()?
+            } else {
+                found.into_kv()?
+            };
             bytes += kv_bytes(&kv);
             page.kvs.push(kv);
             Ok(ControlFlow::Continue(()))
@@ -531,6 +532,25 @@ impl<S: Store> Source for ReadView<S> {
         }
         let keys = self.shared.keys.at(range, at, &published.life_changes)?;
         Some(keys.count(range) as u64)
+    }
+
+    /// The index knows the sizes of the values that have not changed since `at`.
+    fn least_bytes(
+        &self,
+        range: &KeyRange,
+        at: Option<Revision>,
+        records_max: usize,
+    ) -> Result<usize, StoreError> {
+        let mut bytes = 0;
+        let mut left = records_max;
+        self.each_portion(range, at.unwrap_or(self.revision()), |keys| {
+            for (key, indexed) in keys.iter().take(left) {
+                bytes += RECORD_OVERHEAD_BYTES + key.len() + indexed.map_or(0, |known| known.value_bytes);
+            }
+            left = left.saturating_sub(keys.len());
+            Ok(break_if(left == 0))
+        })?;
+        Ok(bytes)
     }
 
     fn point(&self, key: &Bytes, at: Option<Revision>) -> Result<Option<KeyValue>, StoreError> {

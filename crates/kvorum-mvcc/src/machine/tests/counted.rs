@@ -18,6 +18,8 @@ pub struct Counted<T>(pub T, pub Arc<AtomicUsize>, pub Arc<Disk>);
 pub struct Disk {
     has_requests: AtomicBool,
     pub waits: AtomicUsize,
+    /// The number of values that were read beyond their heads.
+    pub values: AtomicUsize,
 }
 
 impl Counted<MemStore> {
@@ -49,6 +51,7 @@ impl View for Counted<MemView> {
             LazyValue::unread(value.slice(..HEAD_BYTES), value.len(), move || {
                 disk.waits
                     .fetch_add(disk.has_requests.swap(false, Relaxed).into(), Relaxed);
+                disk.values.fetch_add(1, Relaxed);
                 Ok(value)
             })
         }))
@@ -63,7 +66,15 @@ impl View for Counted<MemView> {
     fn lazy_range(&self, from: Bound<Bytes>, to: Bound<Bytes>) -> LazyIter<'_> {
         meet_bug(from.as_ref().map(|key| &key[..]));
         self.1.fetch_add(1, Relaxed);
-        self.0.lazy_range(from, to)
+        Box::new(self.0.lazy_range(from, to).map(|item| {
+            let (key, value) = item?;
+            let disk = self.2.clone();
+            let counted = LazyValue::unread(value.head().clone(), value.bytes(), move || {
+                disk.values.fetch_add((value.unread_bytes() > 0).into(), Relaxed);
+                value.read()
+            });
+            Ok((key, counted))
+        }))
     }
 
     fn read_each<T: Send>(

@@ -174,8 +174,8 @@ fn a_list_reads_large_values_by_revision_and_walks_over_small_ones() {
     let mut machine = filled(true);
     let large = (101..111).map(|index| entry(index, put(&format!("large/{index}"), "a large value")));
     machine.apply(&large.collect::<Vec<_>>()).unwrap();
-    // Each portion of keys from the index has its own walk.
-    for (prefix, expected) in [("large/", (10, 10)), ("1", (11, 3))] {
+    // Each portion of keys from the index has its own walk. A request for a single version does not count.
+    for (prefix, expected) in [("large/", (10, 0)), ("1", (11, 3))] {
         machine.store().1.store(0, Relaxed);
         let request = RangeRequest {
             range: KeyRange::prefix(prefix.as_bytes()),
@@ -242,5 +242,60 @@ fn watchers_wait_once_for_the_values_of_many_events() {
         let values = events.map(|event| (event.prev_kv.unwrap().value, event.kv.value));
         assert!(values.eq((0..100).map(|key| (value(round - 1, key).into(), value(round, key).into()))));
         assert_eq!(disk.waits.load(Relaxed), 1);
+    }
+}
+
+/// A machine in which the keys `0` to `99` have values of 2,000 bytes. Returns a request for all of them at an older revision.
+fn with_long_values(has_index: bool) -> (Machine, RangeRequest) {
+    let mut machine = filled(has_index);
+    let long = (0..100).map(|key| entry(101 + key, put(&key.to_string(), &"v".repeat(2000))));
+    machine.apply(&long.collect::<Vec<_>>()).unwrap();
+    let request = RangeRequest {
+        revision: machine.revision(),
+        keys_only: false,
+        ..all_keys()
+    };
+    put_all(&mut machine, 100..101);
+    take_values_read(&machine);
+    (machine, request)
+}
+
+fn take_values_read(machine: &Machine) -> usize {
+    machine.store().2.values.swap(0, Relaxed)
+}
+
+#[test]
+fn an_answer_that_is_too_large_is_refused_at_its_first_value() {
+    let (machine, all) = with_long_values(true);
+    let view = machine.reader().view();
+    let kvs = view.range(&all).unwrap().kvs;
+    assert_eq!(take_values_read(&machine), 100);
+    // A page reads one more record, which shows that the range goes on.
+    for (limit, records) in [(0, 100), (50, 51)] {
+        let request = RangeRequest { limit, ..all.clone() };
+        let bytes: usize = kvs[..records].iter().map(crate::read::kv_bytes).sum();
+        assert!(view.range_within(&request, bytes - 1).is_err());
+        assert_eq!(take_values_read(&machine), 1);
+        assert!(view.range_within(&request, bytes).is_ok());
+        assert_eq!(take_values_read(&machine), records);
+    }
+}
+
+#[test]
+fn only_the_values_of_an_answer_are_read_with_or_without_the_index() {
+    for has_index in [true, false] {
+        let (machine, all) = with_long_values(has_index);
+        let view = machine.reader().view();
+        for (keys_only, count_only) in [(true, false), (false, true)] {
+            let request = RangeRequest {
+                keys_only,
+                count_only,
+                ..all.clone()
+            };
+            assert_eq!(view.range(&request).unwrap().count, 100);
+            assert_eq!(take_values_read(&machine), 0);
+        }
+        view.page(&all.range, all.revision, 10, usize::MAX).unwrap();
+        assert_eq!(take_values_read(&machine), 10);
     }
 }
