@@ -108,6 +108,8 @@ pub(crate) struct Call {
     is_local: bool,
     /// A healthy member may take long to answer.
     is_slow: bool,
+    /// The time of the answer depends on the number of keys in the store.
+    is_scan: bool,
     /// The name of metadata that is sent with the value `true`.
     flag: Option<&'static str>,
 }
@@ -130,6 +132,7 @@ impl Call {
             kind: Kind::Unary,
             is_local: false,
             is_slow: false,
+            is_scan: false,
             flag: None,
         }
     }
@@ -142,6 +145,11 @@ impl Call {
     /// Lets one attempt take the whole timeout.
     pub(crate) fn slow(self, is_slow: bool) -> Self {
         Call { is_slow, ..self }
+    }
+
+    /// Gives a read twice the time after each attempt that ran out of it. With a fixed limit, a long scan would never finish.
+    pub(crate) fn scan(self, is_scan: bool) -> Self {
+        Call { is_scan, ..self }
     }
 
     /// Sets an option for which the request has no field.
@@ -261,8 +269,10 @@ impl Client {
 
     async fn read_until(&self, deadline: Instant, call: &Call) -> Result<Bytes, Error> {
         let mut attempts = Attempts::new(self, Access::of(call.path, Access::Read), deadline);
+        let mut patience = self.patience_for(call);
         loop {
-            match attempts.one(call, None, self.patience_for(call)).await {
+            let began = Instant::now();
+            match attempts.one(call, None, patience).await {
                 Ok(answer) => return Ok(answer),
                 Err(failure) if attempts.relogin(&failure).is_some() => {}
                 Err(failure) if failure.verdict == Verdict::Elsewhere && attempts.has_others() => {
@@ -275,7 +285,13 @@ impl Client {
                 }) => {
                     return Err(rejected(&status));
                 }
-                Err(failure) => attempts.pause(failure.message).await?,
+                Err(failure) => {
+                    // A server or proxy may give up a little before the time that the request states.
+                    if call.is_scan && failure.verdict == Verdict::Unknown && began.elapsed() > patience / 2 {
+                        patience = patience.saturating_mul(2);
+                    }
+                    attempts.pause(failure.message).await?;
+                }
             }
         }
     }

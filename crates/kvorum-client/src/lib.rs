@@ -189,7 +189,7 @@ pub struct Options {
     pub endpoints: Vec<String>,
     /// Time limit of a call, over all attempts.
     pub timeout: Duration,
-    /// Time limit of one attempt if another one may follow.
+    /// Time limit of one attempt if another one may follow. For a read of several keys, it doubles after each timeout.
     pub attempt_timeout: Duration,
     /// Send writes in sessions, so that they can be retried. Without, a lost answer is [`Error::Unknown`].
     pub sessions: bool,
@@ -390,7 +390,9 @@ impl Client {
     /// # Errors
     /// See [`Error`].
     pub async fn range(&self, request: etcd::RangeRequest) -> Result<etcd::RangeResponse, Error> {
-        self.read("/etcdserverpb.KV/Range", request).await
+        let is_scan = !request.range_end.is_empty();
+        let call = call::Call::new("/etcdserverpb.KV/Range", request).scan(is_scan);
+        self.read_call(&call).await
     }
 
     /// Reads a range with `RangeStream`, and joins the parts. The limit on the size of a message applies to each part.
@@ -398,7 +400,7 @@ impl Client {
     /// # Errors
     /// See [`Error`]; [`Error::Rejected`] if the request sorts or filters, or the server lacks the method.
     pub async fn range_stream(&self, request: etcd::RangeRequest) -> Result<etcd::RangeResponse, Error> {
-        let call = call::Call::in_parts("/etcdserverpb.KV/RangeStream", request);
+        let call = call::Call::in_parts("/etcdserverpb.KV/RangeStream", request).scan(true);
         let joined: etcd::RangeStreamResponse = self.read_call(&call).await?;
         Ok(joined.range_response.unwrap_or_default())
     }

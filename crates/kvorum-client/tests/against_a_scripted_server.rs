@@ -131,6 +131,10 @@ impl kv_server::Kv for Server {
         &self,
         request: Request<etcd::RangeRequest>,
     ) -> Result<Response<etcd::RangeResponse>, Status> {
+        let delay = self.script().delay;
+        if !delay.is_zero() {
+            tokio::time::sleep(delay).await;
+        }
         let mut script = self.script();
         script.range_requests.push(request.into_inner());
         script
@@ -486,7 +490,33 @@ async fn the_deadline_ends_a_call_with_what_is_known() {
     }
 }
 
-/// Each write that was given up used to leave its session to the cluster for ten minutes, and the next took another one.
+#[tokio::test]
+async fn a_count_may_take_longer_than_the_first_attempt() {
+    let counted = etcd::RangeResponse {
+        count: 7,
+        ..Default::default()
+    };
+    let (_server, address) = Server::start(Script {
+        delay: Duration::from_millis(300),
+        ranges: vec![Ok(counted); 10].into(),
+        ..Default::default()
+    })
+    .await;
+    let client = Client::new(Options {
+        endpoints: vec![address],
+        timeout: LONG,
+        attempt_timeout: Duration::from_millis(200),
+        ..Options::default()
+    });
+    let request = etcd::RangeRequest {
+        key: "a".into(),
+        range_end: "b".into(),
+        count_only: true,
+        ..Default::default()
+    };
+    assert_eq!(client.unwrap().range(request).await.unwrap().count, 7);
+}
+
 #[tokio::test]
 async fn a_physical_compaction_may_take_longer_than_an_attempt() {
     let (_server, address) = Server::start(Script {
@@ -503,6 +533,7 @@ async fn a_physical_compaction_may_take_longer_than_an_attempt() {
     client.unwrap().compact(5, true).await.unwrap();
 }
 
+/// Each write that was given up used to leave its session to the cluster for ten minutes, and the next took another one.
 #[tokio::test]
 async fn abandoned_writes_use_one_session() {
     let arrived = Arc::new(Notify::new());

@@ -52,7 +52,7 @@ pub use features::{FEATURE_LEVEL, SITES};
 pub use join_tokens::{JoinToken, JoinTokens};
 pub use keys::Metadata;
 pub use kvorum_model::history::TermMark;
-pub use kvorum_store::work::walk_at_most;
+pub use kvorum_store::work::{walk_at_most, walk_for};
 pub use kvorum_store::{
     Batch, LazyIter, LazyValue, LsmStore, MemStore, MemView, SimStore, Store, StoreError, StoreItem,
     StoreIter, View, lsm,

@@ -58,7 +58,7 @@ pub enum StoreError {
     /// The view is older than the engine keeps versions for: take a new one.
     #[error("store: the view has expired")]
     ViewExpired,
-    /// The read walked over as many records as its caller allows on this thread ([`work::walk_at_most`]).
+    /// The read walked over as many records as its caller allows on this thread ([`work::walk_at_most`], [`work::walk_for`]).
     #[error("store: the read goes too far for this thread")]
     TooFar,
     /// The store was closed, or stands in a crashed simulation.

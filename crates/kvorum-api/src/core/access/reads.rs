@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use kvorum_model::{KeyValue, RangeRequest, RangeResponse, ResponseOp, SortTarget, TxnRequest, TxnResponse};
-use kvorum_mvcc::{Listing, Reserve, StoreError, walk_at_most};
+use kvorum_mvcc::{Listing, Reserve, StoreError, walk_at_most, walk_for};
 use kvorum_proto::Reason;
 use tonic::{Code, Status};
 
@@ -234,11 +234,12 @@ impl Reads {
             } else {
                 may_be_short = false;
                 let (state, budget) = (state.clone(), budget.clone());
+                // The walk ends with this future. Otherwise a caller that times out and retries would pile up walks.
+                let waiting = Arc::new(());
+                let caller = Arc::downgrade(&waiting);
                 let work = move || {
-                    (
-                        growing(|reserve| read(&*state, reserve), bytes_of, &budget, reserved),
-                        read,
-                    )
+                    let run = || growing(|reserve| read(&*state, reserve), bytes_of, &budget, reserved);
+                    (walk_for(caller, run), read)
                 };
                 // Boxed, so that the future of a short read stays small.
                 (attempt, read) = Box::pin(self.on_thread(work)).await?;
