@@ -105,6 +105,10 @@ impl<V: View> View for StateView<V> {
         self.filtered(self.view.lazy_range(from, to))
     }
 
+    fn scan(&self, from: Bound<Bytes>) -> LazyIter<'static> {
+        self.filtered(self.view.scan(from))
+    }
+
     fn versions(&self, from: Bound<Bytes>, to: Bound<Bytes>, revisions: RangeInclusive<u64>) -> LazyIter<'_> {
         let Some(first) = self.hidden_from else {
             return self.view.versions(from, to, revisions);

@@ -95,14 +95,8 @@ fn feed(source: Source, blobs: &mut Blobs) -> Result<(), Error> {
             export.write(blobs)?;
         }
         Source::Own(mut frames) => {
-            while let Some(frame) = frames.next_frame()? {
-                if blobs.messages.is_closed() {
-                    return Err(Error::Cancelled);
-                }
-                blobs.remaining += frame.len() as u64;
-            }
-            blobs.remaining = blobs.remaining.next_multiple_of(SECTOR_BYTES);
-            frames.restart();
+            let bytes = frames.measure(&|| !blobs.messages.is_closed())?;
+            blobs.remaining = bytes.ok_or(Error::Cancelled)?.next_multiple_of(SECTOR_BYTES);
             while let Some(frame) = frames.next_frame()? {
                 blobs.write_all(&frame)?;
             }

@@ -75,6 +75,9 @@ pub type StoreIter<'a> = Box<dyn DoubleEndedIterator<Item = StoreItem> + Send + 
 /// So many bytes of a value are known without reading it. The metadata of a version fits.
 pub const HEAD_BYTES: usize = 32;
 
+/// The default of [`View::scan`] opens a range for so many records.
+const SCAN_PAGE_RECORDS: usize = 128;
+
 /// A value that may not have been read from the disk yet.
 pub struct LazyValue {
     head: Bytes,
@@ -230,6 +233,21 @@ pub trait View: Clone + Send + Sync + 'static {
     fn lazy_range(&self, from: Bound<Bytes>, to: Bound<Bytes>) -> LazyIter<'_> {
         let records = self.range(from, to);
         Box::new(records.map(move |item| item.map(|(key, value)| (key, LazyValue::from(value)))))
+    }
+
+    /// Like [`View::lazy_range`] up to the last key, for a reader that pauses on the way. The result keeps no file once the engine has
+    /// ended the view. The caller must stop at the first error.
+    fn scan(&self, mut from: Bound<Bytes>) -> LazyIter<'static> {
+        let view = self.clone();
+        let pages = std::iter::from_fn(move || {
+            let records = view.lazy_range(from.clone(), Bound::Unbounded);
+            let page: Vec<_> = records.take(SCAN_PAGE_RECORDS).collect();
+            if let Ok((last, _)) = page.last()? {
+                from = Bound::Excluded(last.clone());
+            }
+            Some(page)
+        });
+        Box::new(pages.flatten())
     }
 
     /// Like [`View::lazy_range`] over [versions](history), for a caller that reads the names as of some of `revisions`. Only the

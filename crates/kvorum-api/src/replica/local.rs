@@ -83,6 +83,19 @@ pub trait SnapshotFrames: Send {
     fn next_frame(&mut self) -> Result<Option<Bytes>, StoreError>;
     /// Rewinds to the first frame. The next pass yields identical frames.
     fn restart(&mut self);
+
+    /// The size of all frames together, in bytes; `None` as soon as `goes_on` returns false. Call it before the first frame.
+    fn measure(&mut self, goes_on: &dyn Fn() -> bool) -> Result<Option<u64>, StoreError> {
+        let mut bytes = 0;
+        while let Some(frame) = self.next_frame()? {
+            if !goes_on() {
+                return Ok(None);
+            }
+            bytes += frame.len() as u64;
+        }
+        self.restart();
+        Ok(Some(bytes))
+    }
 }
 
 /// Read access to this member's state machine. Methods may read from the disk unless they are documented as cheap.
@@ -445,5 +458,9 @@ impl<V: View> SnapshotFrames for SnapshotReader<V> {
 
     fn restart(&mut self) {
         SnapshotReader::restart(self);
+    }
+
+    fn measure(&mut self, goes_on: &dyn Fn() -> bool) -> Result<Option<u64>, StoreError> {
+        SnapshotReader::<V>::measure(self, goes_on)
     }
 }

@@ -189,7 +189,7 @@ impl ChunkWriter {
 
     /// Whether the record finds room; the first always does.
     pub fn takes(&self, key: &[u8], value: &[u8]) -> bool {
-        self.records == 0 || self.out.len() + RECORD_HEADER_BYTES + key.len() + value.len() <= CHUNK_BYTES
+        self.records == 0 || fits(self.out.len(), key.len() + value.len())
     }
 
     pub fn put(&mut self, key: &[u8], value: &[u8]) {
@@ -204,6 +204,30 @@ impl ChunkWriter {
 
     pub fn finish(self) -> (Bytes, Hash) {
         finish(self.out)
+    }
+}
+
+/// Whether a chunk that has `filled_bytes` has room for a key and a value of `record_bytes` together.
+fn fits(filled_bytes: usize, record_bytes: usize) -> bool {
+    filled_bytes + RECORD_HEADER_BYTES + record_bytes <= CHUNK_BYTES
+}
+
+/// Adds up the size of the frames that [`ChunkWriter`]s would make of some records.
+#[derive(Default)]
+pub(super) struct ChunkMeter {
+    pub bytes: u64,
+    /// The size of the last chunk, without its hash.
+    filled_bytes: usize,
+}
+
+impl ChunkMeter {
+    pub fn add(&mut self, record_bytes: usize) {
+        if self.bytes == 0 || !fits(self.filled_bytes, record_bytes) {
+            self.bytes += (FRAME_HEADER_BYTES + HASH_BYTES) as u64;
+            self.filled_bytes = FRAME_HEADER_BYTES;
+        }
+        self.bytes += (RECORD_HEADER_BYTES + record_bytes) as u64;
+        self.filled_bytes += RECORD_HEADER_BYTES + record_bytes;
     }
 }
 

@@ -1,12 +1,13 @@
 //! Writing a snapshot's frames from a view.
 
 use std::ops::Bound;
+use std::sync::Mutex;
 
 use bytes::Bytes;
-use kvorum_store::{Store, StoreError, View};
+use kvorum_store::{LazyIter, LazyValue, Store, StoreError, View};
 
 use super::SnapshotHeader;
-use super::format::{ChunkWriter, Hash, end_frame};
+use super::format::{ChunkMeter, ChunkWriter, Hash, end_frame};
 use crate::features::HISTORY_EXPIRES;
 use crate::machine::StateMachine;
 use crate::read::{Published, ReadView};
@@ -29,6 +30,14 @@ pub struct SnapshotReader<V> {
     /// Chunks before this one are read and not given.
     resume_at: u64,
     next: Next,
+    /// The records after the last chunk. Opening them again would search each run of the store. The mutex only keeps this type `Sync`.
+    unsent: Option<Mutex<Unsent>>,
+}
+
+struct Unsent {
+    /// The record that found no room in the last chunk.
+    first: Option<(Bytes, LazyValue)>,
+    later: LazyIter<'static>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,12 +99,28 @@ impl<V: View> SnapshotReader<V> {
             chunks: Vec::new(),
             resume_at: 0,
             next: Next::Header,
+            unsent: None,
         }
     }
 
     /// What the snapshot covers.
     pub fn header(&self) -> &SnapshotHeader {
         &self.header
+    }
+
+    /// The size of all frames together, in bytes; `None` as soon as `goes_on` returns false. Large values are not read.
+    pub fn measure(&self, goes_on: &dyn Fn() -> bool) -> Result<Option<u64>, StoreError> {
+        let mut chunks = ChunkMeter::default();
+        for item in self.records_after(None) {
+            if !goes_on() {
+                return Ok(None);
+            }
+            let (key, value) = item?;
+            chunks.add(key.len() + value.bytes());
+        }
+        let (header, hash) = self.header.encode();
+        let end = end_frame(0, &hash, &[]);
+        Ok(Some(chunks.bytes + (header.len() + end.len()) as u64))
     }
 
     /// The next frame: header, chunks, end; then `None` for ever.
@@ -136,12 +161,14 @@ impl<V: View> SnapshotReader<V> {
         self.resume_at = number;
         self.header_hash = Some(self.header_hash());
         self.chunks.truncate(number as usize);
+        self.unsent = None;
         self.next = Next::Chunk;
     }
 
     /// Goes back to the header. What follows are the same bytes again.
     pub fn restart(&mut self) {
         self.chunks.clear();
+        self.unsent = None;
         self.resume_at = 0;
         self.next = Next::Header;
     }
@@ -150,34 +177,54 @@ impl<V: View> SnapshotReader<V> {
         self.header_hash.unwrap_or_else(|| self.header.encode().1)
     }
 
-    fn chunk(&mut self) -> Result<Option<Bytes>, StoreError> {
+    /// The records of the snapshot that follow the one with the key `last`.
+    fn records_after(&self, last: Option<&Bytes>) -> LazyIter<'static> {
+        let level = self.header.feature_level;
         let leaves_compacted_out = self.own_level >= HISTORY_EXPIRES;
-        let is_for_older_site = self.header.feature_level < self.own_level;
+        let is_for_older_site = level < self.own_level;
         let mut retention = Retention::new(self.header.compacted);
-        let from = match self.chunks.last() {
-            Some((_, last, _)) => {
-                retention.resume_after(last);
-                Bound::Excluded(last.clone())
+        if let Some(last) = last {
+            retention.resume_after(last);
+        }
+        let view = self.view.clone();
+        let mut select = move |(key, mut value): (Bytes, LazyValue)| -> Result<_, StoreError> {
+            // One frame can take long, if much is skipped for it.
+            view.renew();
+            if leaves_compacted_out && !retention.keeps_record(&key, value.head())? {
+                return Ok(None);
             }
-            None => Bound::Unbounded,
+            if is_for_older_site {
+                if !is_sent(&key, level) {
+                    return Ok(None);
+                }
+                value = as_sent(&key, value.read()?, level)?.into();
+            }
+            Ok(Some((key, value)))
+        };
+        let stored = self
+            .view
+            .scan(last.cloned().map_or(Bound::Unbounded, Bound::Excluded));
+        Box::new(stored.filter_map(move |item| item.and_then(&mut select).transpose()))
+    }
+
+    fn chunk(&mut self) -> Result<Option<Bytes>, StoreError> {
+        // An error drops the records, so that another call begins with the same chunk.
+        let Unsent { mut first, mut later } = match self.unsent.take() {
+            Some(unsent) => unsent.into_inner().expect("the mutex is never locked"),
+            None => Unsent {
+                first: None,
+                later: self.records_after(self.chunks.last().map(|(_, last, _)| last)),
+            },
         };
         let mut chunk = ChunkWriter::new(self.chunks.len() as u64);
         let mut last = Bytes::new();
-        for item in self.view.lazy_range(from, Bound::Unbounded) {
+        while let Some(item) = first.take().map(Ok).or_else(|| later.next()) {
             let (key, value) = item?;
-            // One frame can take long, if much is skipped for it.
-            self.renew();
-            if leaves_compacted_out && !retention.keeps_record(&key, value.head())? {
-                continue;
-            }
-            if is_for_older_site && !is_sent(&key, self.header.feature_level) {
-                continue;
-            }
-            let value = match is_for_older_site {
-                true => as_sent(&key, value.read()?, self.header.feature_level)?,
-                false => value.read()?,
-            };
+            // This comes first, because an unread value would hold its file during a pause.
+            let value = value.read()?;
             if !chunk.takes(&key, &value) {
+                let first = Some((key, value.into()));
+                self.unsent = Some(Mutex::new(Unsent { first, later }));
                 break;
             }
             chunk.put(&key, &value);

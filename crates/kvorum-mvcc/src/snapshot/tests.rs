@@ -28,6 +28,8 @@ fn frames(machine: &StateMachine<MemStore>) -> Vec<Bytes> {
     while let Some(frame) = reader.next_frame().unwrap() {
         frames.push(frame);
     }
+    let bytes: u64 = frames.iter().map(|frame| frame.len() as u64).sum();
+    assert_eq!(reader.measure(&|| true).unwrap(), Some(bytes));
     frames
 }
 

@@ -20,7 +20,6 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use lsm_tree::{SeqNo, ValueType};
 
-use super::MARK_KEY;
 use super::fault::{Fault, reading};
 use super::graveyard::Graveyard;
 use super::holds::NamedViews;
@@ -29,6 +28,7 @@ use super::layout::Generation;
 use super::shape::{ALL_REVISIONS, Entries, Shape};
 use super::values::Pointer;
 use super::values::ahead::{ReadAhead, Reads};
+use super::{MARK_KEY, lock};
 use crate::{LazyIter, LazyValue, StoreError, StoreItem, StoreIter, View, history, work};
 
 /// What all views of one published state share.
@@ -37,6 +37,8 @@ pub(super) struct ViewState {
     /// Empty once the view was ended.
     shape: RwLock<Option<Arc<Shape>>>,
     is_renewed: AtomicBool,
+    /// The ranges of [`View::scan`]. They hold the shape while their readers pause, so the end of the view closes them.
+    scans: Mutex<Vec<Weak<Mutex<LsmRange>>>>,
     graveyard: Arc<Graveyard>,
     named_views: Arc<NamedViews>,
     /// Keeps the directory for as long as something reads it; let go after the shape.
@@ -50,6 +52,7 @@ impl ViewState {
             number,
             shape: RwLock::new(shape),
             is_renewed: AtomicBool::new(false),
+            scans: Mutex::default(),
             graveyard: self.graveyard.clone(),
             named_views: self.named_views.clone(),
             home: self.home.clone(),
@@ -87,6 +90,12 @@ impl ViewState {
         let shape = self.shape.write().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(shape) = shape {
             self.let_go(shape);
+        }
+        for scan in lock(&self.scans).iter().filter_map(Weak::upgrade) {
+            // A reader that has the lock may be waiting for the disk. It closes its range after that step.
+            if let Ok(mut range) = scan.try_lock() {
+                range.close();
+            }
         }
     }
 
@@ -138,6 +147,7 @@ impl Published {
             number,
             shape: RwLock::new(Some(Arc::new(shape))),
             is_renewed: AtomicBool::new(false),
+            scans: Mutex::default(),
             graveyard,
             named_views,
             home,
@@ -326,6 +336,24 @@ impl View for LsmView {
 
     fn lazy_range(&self, from: Bound<Bytes>, to: Bound<Bytes>) -> LazyIter<'_> {
         self.versions(from, to, ALL_REVISIONS)
+    }
+
+    fn scan(&self, from: Bound<Bytes>) -> LazyIter<'static> {
+        let range = match self.open(from, Bound::Unbounded, ALL_REVISIONS) {
+            Ok(range) => Arc::new(Mutex::new(range)),
+            Err(error) => return Box::new(std::iter::once(Err(error))),
+        };
+        lock(&self.state.scans).push(Arc::downgrade(&range));
+        let state = self.state.clone();
+        Box::new(std::iter::from_fn(move || {
+            let item = lock(&range).step(End::Front);
+            // A range that was closed under its reader must not pass for a complete one.
+            if state.ended() {
+                lock(&range).close();
+                return Some(Err(StoreError::ViewExpired));
+            }
+            item
+        }))
     }
 
     fn versions(&self, from: Bound<Bytes>, to: Bound<Bytes>, revisions: RangeInclusive<u64>) -> LazyIter<'_> {

@@ -299,3 +299,26 @@ fn only_the_values_of_an_answer_are_read_with_or_without_the_index() {
         assert_eq!(take_values_read(&machine), 10);
     }
 }
+
+#[test]
+fn a_snapshot_reads_each_value_once_and_opens_no_range_for_each_chunk() {
+    let mut machine = StateMachine::open(Counted::new(), Options::default()).unwrap();
+    let puts = (1..=8).map(|index| entry(index, put("key", &"v".repeat(600_000))));
+    machine.apply(&puts.collect::<Vec<_>>()).unwrap();
+    let mut snapshot = machine.snapshot();
+    take_values_read(&machine);
+    assert_eq!(snapshot.measure(&|| false).unwrap(), None);
+    assert!(snapshot.measure(&|| true).unwrap() > Some(8 * 600_000));
+    assert_eq!(take_values_read(&machine), 0);
+
+    // After the header and the first chunk, each chunk reads one value.
+    for _ in 0..2 {
+        snapshot.next_frame().unwrap();
+    }
+    take_values_read(&machine);
+    let ranges = reads(&machine);
+    for _ in 0..5 {
+        snapshot.next_frame().unwrap();
+    }
+    assert_eq!((take_values_read(&machine), reads(&machine)), (5, ranges));
+}

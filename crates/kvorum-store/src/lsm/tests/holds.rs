@@ -41,6 +41,8 @@ fn a_download_keeps_its_files_until_it_stalls() {
     for value_bytes in VALUE_BYTES {
         let (host, _running, mut keys) = full_store(value_bytes);
         let download = keys.store.view().held_by("a download");
+        let mut records = download.scan(Bound::Unbounded);
+        assert!(records.next().unwrap().is_ok());
         keys.compact(keys.horizon.revision);
         for _ in 0..20 {
             host.run_for(&keys.store, 1);
@@ -58,6 +60,7 @@ fn a_download_keeps_its_files_until_it_stalls() {
         host.run_for(&keys.store, 3);
         assert_eq!(download.get(b"d"), Err(StoreError::ViewExpired));
         assert!(host.free() > RESERVE_BYTES * 3 / 2);
+        assert_eq!(records.next().unwrap().err(), Some(StoreError::ViewExpired));
         assert!(holders(&keys.store).is_empty());
         keys.check();
     }
