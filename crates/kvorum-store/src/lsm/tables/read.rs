@@ -1,6 +1,6 @@
 //! Finds the tables that a read needs. A run or table is skipped if its keys or its revisions cannot matter.
 
-use std::ops::{Bound, Range, RangeInclusive};
+use std::ops::{Bound, Range, RangeBounds, RangeInclusive};
 
 use lsm_tree::merge::BoxedIterator;
 use lsm_tree::table::filter::standard_bloom::Builder;
@@ -49,7 +49,7 @@ impl Tables {
 
     /// The first entry among the versions of one name up to revision `at`. `found` is the first one in the memtables.
     ///
-    /// Newer runs have newer revisions, so the first hit usually rules out all other runs.
+    /// The runs with the newest revisions are searched first, so the first hit usually rules out all others.
     pub fn first_version(
         &self,
         keys: &Interval,
@@ -57,20 +57,37 @@ impl Tables {
         mut found: Option<InternalValue>,
     ) -> lsm_tree::Result<Option<InternalValue>> {
         let revision = |entry: &InternalValue| revision_of(&entry.key.user_key);
-        for run in self.runs_with_segments(Zone::Versions, at) {
+        for run in self.runs_at(at) {
             let best = found.as_ref().and_then(revision);
             if Some(*run.revisions.end()) > best
-                && run.matters_at(&(at..=at))
-                && let Some(entry) = run
-                    .source(keys)
-                    .and_then(|mut entries| entries.next())
-                    .transpose()?
+                && let Some(entry) = run.first(keys)?
                 && revision(&entry) > best
             {
                 found = Some(entry);
             }
         }
         Ok(found)
+    }
+
+    /// The runs with versions that a read at a revision may see. Those of the zone keep their order, because a newer one may overwrite
+    /// an entry. Segments come between them, by their last revisions.
+    fn runs_at(&self, at: u64) -> impl Iterator<Item = &Run> {
+        let matters = move |run: &&Run| run.matters_at(&(at..=at));
+        let mut zone = self
+            .runs(Stack::Of(Zone::Versions))
+            .iter()
+            .filter(matters)
+            .peekable();
+        let mut segments: Vec<&Run> = Vec::new();
+        if at < self.segments_expire_at {
+            segments.extend(self.segments.iter().filter(matters));
+            segments.sort_by_key(|run| *run.revisions.end());
+        }
+        std::iter::from_fn(move || {
+            let last_in_zone = zone.peek().map(|run| *run.revisions.end());
+            let newer = segments.pop_if(|run| Some(*run.revisions.end()) > last_in_zone);
+            newer.or_else(|| zone.next())
+        })
     }
 }
 
@@ -89,13 +106,29 @@ impl Run {
         let (tables, keys) = (self.tables.clone(), keys.clone());
         let entries = positions.flat_map(move |at| tables[at].file.table.range(keys.clone()));
         Some(Box::new(entries.map(|mut entry| {
-            if let Ok(entry) = &mut entry
-                && Pointer::decode(&entry.value).is_some()
-            {
-                entry.key.value_type = ValueType::Indirection;
+            if let Ok(entry) = &mut entry {
+                mark_pointer(entry);
             }
             entry
         })))
+    }
+
+    /// The first entry of [`Run::source`]. It does not search the table for the end of the interval.
+    fn first(&self, keys: &Interval) -> lsm_tree::Result<Option<InternalValue>> {
+        let Some(position) = self.positions(keys).next() else {
+            return Ok(None);
+        };
+        let onwards: Interval = (keys.0.clone(), Bound::Unbounded);
+        let mut first = self.tables[position]
+            .file
+            .table
+            .range(onwards)
+            .next()
+            .transpose()?;
+        if let Some(entry) = &mut first {
+            mark_pointer(entry);
+        }
+        Ok(first.filter(|entry| keys.contains(&entry.key.user_key)))
     }
 
     fn positions(&self, (from, to): &Interval) -> Range<usize> {
@@ -110,6 +143,13 @@ impl Run {
             Bound::Unbounded => true,
         });
         start..end
+    }
+}
+
+#[inline]
+fn mark_pointer(entry: &mut InternalValue) {
+    if Pointer::decode(&entry.value).is_some() {
+        entry.key.value_type = ValueType::Indirection;
     }
 }
 

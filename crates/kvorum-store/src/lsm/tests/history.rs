@@ -157,7 +157,7 @@ impl Keyspace {
         wanted.map(|(key, value)| (key, value.read().unwrap())).collect()
     }
 
-    fn segment_runs(&self) -> usize {
+    pub fn segment_runs(&self) -> usize {
         self.store.shared.tables().runs(Stack::Segments).len()
     }
 }

@@ -1,6 +1,8 @@
 //! The store against its contract, concurrent readers, kills, copies, damage, full disks and old views.
 #![allow(clippy::unwrap_used)]
 
+#[cfg(target_os = "linux")]
+mod bytes_read;
 mod crash;
 mod damage;
 pub(super) mod history;
