@@ -22,7 +22,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use self::job::Job;
-pub(super) use self::plan::is_minor_compaction;
 use self::runs::Merge;
 use super::control::{Control, Worker, retry_after};
 use super::fault::{Fault, caught};

@@ -557,9 +557,7 @@ impl Store for LsmStore {
         let is_new = horizon.compacted > writer.notice.compacted();
         if is_new {
             writer.notice.number += 1;
-            let surveyed = lock(&shared.control).schedule.surveyed.compacted();
-            writer.is_compaction_minor =
-                merge::is_minor_compaction(&shared.tables(), surveyed, horizon.compacted);
+            writer.is_compaction_minor = shared.is_done_without_survey(horizon.compacted);
         }
         writer.notice.horizon = Some(horizon);
         if is_awaited && !writer.is_compaction_minor || is_new && shared.is_short() {

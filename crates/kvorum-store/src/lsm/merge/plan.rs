@@ -3,10 +3,12 @@
 use std::cmp::Reverse;
 
 use super::job::Job;
-use super::schedule::Extent;
+use super::schedule::{CHEAP_BYTES, Extent, Prospect};
 use crate::lsm::TABLE_BYTES_MAX;
+use crate::lsm::shape::Shape;
 use crate::lsm::space::Pressure;
 use crate::lsm::tables::{Placed, Run, Stack, Tables, Zone};
+use crate::lsm::values::{APART_BYTES_MIN, Values};
 
 /// So many small neighbours in a run are joined.
 const SMALL_TABLES: usize = 8;
@@ -14,6 +16,10 @@ const SMALL_TABLES: usize = 8;
 const SMALL_TABLE_PART: u64 = 4;
 /// Large values count this many times less than the table itself towards the cost of a sweep, which does not copy them.
 const VALUE_COST_PART: u64 = 8;
+/// Nobody waits for a survey that can find at most this part of the store: one in so many bytes.
+const NEGLIGIBLE_PART: u64 = 64;
+/// No value is larger, unless the limit of a request was raised.
+const USUAL_VALUE_BYTES_MAX: u64 = 2 << 20;
 
 /// The next step that moves `runs` into the oldest of them, from the lowest keys upwards. It writes about `budget` bytes at most.
 pub(super) fn merge_step(runs: &[Run], is_bottom: bool, budget: u64) -> Job {
@@ -184,9 +190,53 @@ pub(super) fn extent(tables: &Tables, compacted: u64) -> Extent {
     extent
 }
 
+/// Estimates what a survey can find if so many entries have died. It assumes that they lie in the files with the largest entries.
+pub(super) fn prospect(tables: &Tables, values: &Values, compacted: u64, mut suspects: u64) -> Prospect {
+    let of_tables = surveyed(tables, compacted, false).map(|table| Extent {
+        entries: table.file.entries(),
+        bytes: table.file.bytes,
+    });
+    let of_values = values.files().map(|file| Extent {
+        entries: file.listing.values,
+        bytes: file.listing.bytes,
+    });
+    let entry_bytes = |file: &Extent| file.bytes / file.entries.max(1);
+    let mut files: Vec<Extent> = of_tables.chain(of_values).collect();
+    files.sort_by_cached_key(|file| Reverse(entry_bytes(file)));
+    let mut garbage_bytes = 0;
+    for file in &files {
+        let dead = suspects.min(file.entries);
+        garbage_bytes += dead * entry_bytes(file);
+        suspects -= dead;
+    }
+    Prospect {
+        garbage_bytes,
+        store_bytes: tables.bytes() + values.bytes(),
+    }
+}
+
 /// Whether a compaction between two revisions passes so little of a large store that no caller should wait for a survey.
-pub(in crate::lsm) fn is_minor_compaction(tables: &Tables, after: u64, through: u64) -> bool {
+pub(super) fn is_minor_compaction(tables: &Tables, after: u64, through: u64) -> bool {
     extent(tables, through).is_too_large_for(changes_between(tables, after, through))
+}
+
+/// Whether such a compaction frees next to nothing, even if each of its changes has replaced a value of the largest size. `suspects`
+/// covers the changes whose tables have already expired.
+pub(super) fn is_negligible_compaction(shape: &Shape, after: u64, through: u64, suspects: u64) -> bool {
+    let runs = shape.tables.runs(Stack::Of(Zone::Changes));
+    let passed = runs.iter().flat_map(|run| run.tables.iter()).filter(|table| {
+        let (first, last) = table.file.revisions().into_inner();
+        first <= through && last > after
+    });
+    let in_tables: u64 = passed.map(|table| table.file.entries()).sum();
+    let mut changes = suspects + in_tables;
+    let mut bytes: u64 = 0;
+    for memtable in &shape.memtables {
+        changes += memtable.len() as u64;
+        bytes += memtable.size();
+    }
+    bytes += changes * (APART_BYTES_MIN as u64) + shape.values.bytes().min(changes * USUAL_VALUE_BYTES_MAX);
+    bytes * NEGLIGIBLE_PART <= shape.bytes() && extent(&shape.tables, through).bytes > CHEAP_BYTES
 }
 
 /// Estimates how many changes a compaction passes when it moves between two revisions. Each may have replaced a version.

@@ -9,13 +9,28 @@ use super::{Merger, plan, unless_full};
 use crate::history::Horizon;
 use crate::lsm::commit::Edit;
 use crate::lsm::fault::Fault;
-use crate::lsm::lock;
 use crate::lsm::pace::Pacer;
 use crate::lsm::space::Pressure;
 use crate::lsm::tables::{Place, Placed, Stack, Zone};
+use crate::lsm::{Shared, lock};
 
 /// A survey lets newer runs be merged after so many keys.
 const SURVEY_PIECE_KEYS: usize = if cfg!(test) { 64 } else { 16 << 10 };
+
+impl Shared {
+    /// Whether a new compaction counts as done once it is durable, because a survey would not be worth the wait.
+    pub(in crate::lsm) fn is_done_without_survey(&self, compacted: u64) -> bool {
+        let shape = lock(&self.structure).shape();
+        let control = lock(&self.control);
+        let schedule = &control.schedule;
+        let (surveyed, suspects) = (schedule.surveyed.compacted(), schedule.suspects);
+        let may_neglect =
+            schedule.has_baseline() && !schedule.is_surveying && self.pressure() == Pressure::None;
+        drop(control);
+        plan::is_minor_compaction(&shape.tables, surveyed, compacted)
+            || may_neglect && plan::is_negligible_compaction(&shape, surveyed, compacted, suspects)
+    }
+}
 
 impl Merger {
     /// Deletes the tables that a durable compaction has passed.
@@ -62,10 +77,13 @@ impl Merger {
     }
 
     pub(super) fn time_to_survey(&self) -> Duration {
-        let extent = plan::extent(&self.shared.tables(), self.counted);
+        let (tables, values) = lock(&self.shared.structure).files();
+        let extent = plan::extent(&tables, self.counted);
+        let suspects = lock(&self.shared.control).schedule.suspects;
+        let prospect = plan::prospect(&tables, &values, self.counted, suspects);
         let pause = lock(&self.shared.control)
             .schedule
-            .pause(extent, self.shared.pressure());
+            .pause(extent, prospect, self.shared.pressure());
         pause.map_or(Duration::MAX, |pause| {
             pause.saturating_sub(self.shared.host.now() - self.surveyed_at)
         })

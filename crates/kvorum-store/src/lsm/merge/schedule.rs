@@ -1,7 +1,8 @@
 //! Decides when the tables are surveyed for garbage.
 //!
-//! A survey reads all tables but the recent history. It runs soon if it can expect much garbage, or if somebody waits for it. Otherwise it
-//! runs so rarely that it costs next to nothing, and never if nothing was compacted or deleted.
+//! A survey reads all tables but the recent history. It runs soon if many entries may have died, or if somebody waits for it. If few
+//! have died, it keeps a moderate rate while those may be large. Otherwise it runs so rarely that it costs next to nothing, and never if
+//! nothing was compacted or deleted.
 
 use std::time::Duration;
 
@@ -17,9 +18,16 @@ const QUICK: Extent = Extent {
     entries: 1 << 20,
     bytes: 512 << 20,
 };
-/// The mean rates at which other surveys read, without and with a lack of space.
+/// Reading so many bytes of tables costs too little to put it off.
+pub(in crate::lsm) const CHEAP_BYTES: u64 = 4 << 20;
+/// Unknown garbage matters from this part of the store on, without and with a lack of space: one in so many bytes.
+const NOTABLE_PART: u64 = 16;
+const PRESSED_NOTABLE_PART: u64 = 256;
+/// The mean rates at which surveys read if the garbage may matter, without and with a lack of space.
 const BYTES_PER_MS: u64 = 4 << 10;
 const PRESSED_BYTES_PER_MS: u64 = 128 << 10;
+/// Other surveys only guard against a wrong estimate, and are so many times rarer.
+const QUIET_FACTOR: u64 = 256;
 
 /// What the applier has told the store about garbage.
 #[derive(Clone, Copy, Debug, Default)]
@@ -69,6 +77,13 @@ impl Extent {
     }
 }
 
+/// The bytes that the suspects may take, and those of the whole store.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Prospect {
+    pub garbage_bytes: u64,
+    pub store_bytes: u64,
+}
+
 impl Schedule {
     /// A start knows no garbage. Tables without a summary are surveyed soon, because every read has to search them.
     pub fn at_start(tables: &Tables) -> Schedule {
@@ -97,8 +112,13 @@ impl Schedule {
         self.surveyed.number == notice.number && self.knows_segments && !self.is_stale && !self.is_surveying
     }
 
+    /// Whether the suspects stand for all unknown garbage. That takes one survey with a horizon after a start.
+    pub fn has_baseline(&self) -> bool {
+        self.surveyed.horizon.is_some()
+    }
+
     /// The time from the end of the last survey to the next one; `None` if none is needed.
-    pub(super) fn pause(&self, extent: Extent, pressure: Pressure) -> Option<Duration> {
+    pub(super) fn pause(&self, extent: Extent, prospect: Prospect, pressure: Pressure) -> Option<Duration> {
         if self.durable.number == self.surveyed.number && !self.is_stale {
             return None;
         }
@@ -110,7 +130,14 @@ impl Schedule {
             Pressure::None => extent.bytes / BYTES_PER_MS,
             Pressure::Tight | Pressure::Short => extent.bytes / PRESSED_BYTES_PER_MS,
         };
-        Some(PAUSE_MIN.max(Duration::from_millis(millis)))
+        let is_notable = match pressure {
+            _ if !self.has_baseline() || extent.bytes <= CHEAP_BYTES => true,
+            Pressure::None => prospect.garbage_bytes * NOTABLE_PART >= prospect.store_bytes,
+            Pressure::Tight => prospect.garbage_bytes * PRESSED_NOTABLE_PART >= prospect.store_bytes,
+            Pressure::Short => true,
+        };
+        let factor = if is_notable { 1 } else { QUIET_FACTOR };
+        Some(PAUSE_MIN.max(Duration::from_millis(factor * millis)))
     }
 }
 
@@ -125,7 +152,11 @@ mod tests {
             bytes: 30 << 30,
         };
         let seconds = |schedule: &Schedule, pressure| {
-            let pause = schedule.pause(extent, pressure);
+            let prospect = Prospect {
+                garbage_bytes: schedule.suspects * 400,
+                store_bytes: extent.bytes,
+            };
+            let pause = schedule.pause(extent, prospect, pressure);
             pause.map(|pause| pause.as_secs())
         };
         assert!(
@@ -137,6 +168,12 @@ mod tests {
         assert_eq!(seconds(&schedule, Pressure::Short), None);
         schedule.durable.number = 1;
         assert!(seconds(&schedule, Pressure::None) > Some(3600));
+        assert!(seconds(&schedule, Pressure::Tight) < Some(300));
+        schedule.surveyed.horizon = Some(Horizon::default());
+        assert!(seconds(&schedule, Pressure::Tight) > Some(3600));
+        assert!(seconds(&schedule, Pressure::Short) < Some(300));
+        schedule.suspects = 1_000_000;
+        assert!(seconds(&schedule, Pressure::None) > Some(7 * 24 * 3600));
         assert!(seconds(&schedule, Pressure::Tight) < Some(300));
         schedule.suspects = 10_000_000;
         assert_eq!(seconds(&schedule, Pressure::None), Some(1));

@@ -13,6 +13,7 @@ use crate::lsm::commit::Edit;
 use crate::lsm::control::{Control, Worker};
 use crate::lsm::fault::{Fault, caught};
 use crate::lsm::holds::FileId;
+use crate::lsm::merge::schedule::CHEAP_BYTES;
 use crate::lsm::removal::Removal;
 use crate::lsm::tables::cursor::Cursor;
 use crate::lsm::tables::{Placed, Stack, Tables, Zone};
@@ -20,8 +21,10 @@ use crate::lsm::{Shared, lock};
 
 /// Files are rewritten while more of their bytes are dead. Under random updates that copies about 0.7 bytes for each new one.
 const DEAD_PERCENT: u64 = 30;
-/// Fewer bytes than this, or than a sixteenth of the tables, are not worth a survey.
+/// Fewer bytes of values than this are not worth a survey.
 const BYTES_MIN: u64 = 4 << 20;
+/// Values must also amount to this part of the tables that the survey reads: one in so many bytes.
+const TABLES_PART: u64 = 16;
 /// Files below this size are merged with their like when there are more than [`SMALL_FILES_MAX`].
 const SMALL_FILE_BYTES: u64 = 1 << 20;
 const SMALL_FILES_MAX: usize = 64;
@@ -146,17 +149,35 @@ impl Pause {
     }
 }
 
-/// The worker that collects, whenever the tables have changed and its pause is over.
+/// The worker that collects, whenever enough has changed and its pause is over.
 pub(in crate::lsm) struct Collector {
     shared: Arc<Shared>,
     pause: Pause,
+    /// The number of value files after the last round, if that round has left nothing to do.
+    settled_files: Option<usize>,
 }
 
 impl Collector {
     pub fn new(shared: Arc<Shared>) -> Collector {
         Collector {
             pause: Pause::of(Duration::ZERO, shared.host.now()),
+            settled_files: None,
             shared,
+        }
+    }
+
+    /// The turnover, in bytes, below which a round would read the tables and find next to nothing new.
+    fn turnover_min(&self) -> u64 {
+        let (tables, values) = lock(&self.shared.structure).files();
+        let is_settled = self
+            .settled_files
+            .is_some_and(|files| values.files().len() <= files + SMALL_FILES_MAX);
+        // Until the store expires history by itself, tombstones hide values, and the turnover lacks those.
+        let may_wait = is_settled && !self.shared.is_short() && !self.shared.allows_rollback();
+        if may_wait && tables.bytes() > CHEAP_BYTES {
+            tables.bytes() / TABLES_PART
+        } else {
+            0
         }
     }
 }
@@ -180,8 +201,14 @@ impl Worker for Collector {
 
     fn turn(&mut self) {
         let shared = &self.shared;
+        // This comes first, so that a disk that fills up from now on gets another turn.
+        lock(&shared.control).collect = false;
+        let turnover_min = self.turnover_min();
         let mut control = lock(&shared.control);
-        (control.collect, control.turnover) = (false, Turnover::default());
+        if control.turnover.value_bytes < turnover_min {
+            return;
+        }
+        control.turnover = Turnover::default();
         drop(control);
         let mut survey_took = Duration::ZERO;
         let goal = if shared.is_short() {
@@ -191,6 +218,8 @@ impl Worker for Collector {
         };
         let result = caught("collecting values", || shared.collect(goal, &mut survey_took));
         self.pause = Pause::after(survey_took, shared.published.bytes(), shared.host.now());
+        let (_, values) = lock(&shared.structure).files();
+        self.settled_files = matches!(result, Ok(false)).then_some(values.files().len());
         match result {
             Ok(is_unfinished) => lock(&shared.control).collect |= is_unfinished,
             // Writes need not wait for this. There may be room after the pause.
@@ -383,7 +412,7 @@ impl Shared {
 }
 
 fn is_worth_a_survey(tables: &Tables, values: &Values) -> bool {
-    values.bytes() >= BYTES_MIN.max(tables.bytes() / 16) || values.files().len() > SMALL_FILES_MAX
+    values.bytes() >= BYTES_MIN.max(tables.bytes() / TABLES_PART) || values.files().len() > SMALL_FILES_MAX
 }
 
 #[cfg(test)]
