@@ -74,6 +74,10 @@ pub(crate) struct Forwards {
 }
 
 impl Forwards {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.by_number.is_empty()
+    }
+
     fn insert(&mut self, number: Token, forward: Forward) {
         if let Some(binding) = &forward.bound {
             self.by_origin.insert(binding.origin, number);

@@ -102,8 +102,13 @@ impl LeaseRoom {
         self.asked.contains_key(&token)
     }
 
+    /// Whether a question waits for its read index to be applied.
+    pub(crate) fn awaits_applier(&self) -> bool {
+        !self.confirmed.is_empty()
+    }
+
     /// Questions that are not answered by this member's own lessor.
-    fn outstanding(&self) -> usize {
+    pub(crate) fn outstanding(&self) -> usize {
         self.held.len()
             + self
                 .asked

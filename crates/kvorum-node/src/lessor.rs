@@ -29,8 +29,8 @@ const REVOKE_RETRY: Micros = 3 * SECOND;
 pub(crate) const REVOKING_MAX: usize = 128;
 /// Longest of these rests: where others make it slow, leases end all the same.
 const REST_MAX: Micros = 10_000;
-/// Ten times the interval of the node's sweeps. After a longer gap between two of them, the process was paused or starved.
-const GAP_MAX: Micros = SECOND / 2;
+/// After a longer gap between two of the node's sweeps, the process was paused or starved.
+pub(crate) const GAP_MAX: Micros = SECOND / 2;
 /// Remainders in one entry: about 16 KiB.
 const CHECKPOINTS_MAX: usize = 680;
 
@@ -274,6 +274,11 @@ impl Lessor {
         let lease = self.leases.get(&id)?;
         let left_s = lease.deadline.saturating_sub(now) / SECOND;
         Some((i64::try_from(left_s).unwrap_or(i64::MAX), lease.ttl_s))
+    }
+
+    /// No lease ends or needs a checkpoint before this time.
+    pub(crate) fn next_wake(&self) -> Micros {
+        self.wakes.first().map_or(Micros::MAX, |(wake, _)| *wake)
     }
 
     /// When [`due`](Lessor::due) is to be called again, if a rest is all that it waits for.

@@ -13,7 +13,7 @@
 //! `membership` (changes, records, promotion), `upgrade` (when the feature level rises), `reserved_ids` (facts that every version stores),
 //! `installs` (received snapshots), `housekeeping` (sessions, compaction, digests), `clock` (cluster time), `wire` (peer messages),
 //! `slowness` (a member that is slower than the majority), `retention` (the log for snapshot transfers), `damage` (a
-//! damaged store), `deletions` (whether a deletion fits on the disks),
+//! damaged store), `deletions` (whether a deletion fits on the disks), `idle` (when no wake-up is needed),
 //! `preference` (who should lead), `health`, [`space`] (the reserve and the quota), [`discovery`] (a cluster that looks after itself),
 //! [`peers`] (what members decide about each other, beside the replica), [`adoption`] (whose etcd data they take over),
 //! [`history`] (whether two members have committed the same entries, and which one stops if not).
@@ -29,6 +29,7 @@ mod forwards;
 mod health;
 pub mod history;
 mod housekeeping;
+mod idle;
 mod installs;
 mod interface;
 mod leases;

@@ -36,7 +36,7 @@ enum Registration {
 pub(crate) struct Membership {
     pending: FxHashMap<Token, Pending>,
     /// This member was removed, and has still to apply what it knows to be committed.
-    ends: bool,
+    pub(crate) ends: bool,
 }
 
 impl Node {

@@ -129,7 +129,10 @@ pub struct Node {
     /// Begins with the boot nonce: a late answer to a forward of this member's last process must not be taken for
     /// one to this process's forward.
     next_token: Token,
-    next_sweep: Micros,
+    /// The first step from this time on sweeps.
+    pub(crate) next_sweep: Micros,
+    pub(crate) swept_at: Micros,
+    pub(crate) is_idle: bool,
     /// Reused between steps.
     core_effects: Vec<kvorum_raft::Effect>,
     /// The core's effects are being carried on, and these follow.
@@ -205,6 +208,8 @@ impl Node {
             catch_up,
             next_token,
             next_sweep: 0,
+            swept_at: 0,
+            is_idle: false,
             core_effects: Vec::new(),
             carries: false,
             later_effects: Vec::new(),
@@ -242,7 +247,7 @@ impl Node {
         let due = self
             .raft
             .next_deadline()
-            .min(self.next_sweep)
+            .min(self.sweep_deadline())
             .min(self.pacing.next_deadline());
         rest.map_or(due, |at| due.min(at))
     }
@@ -343,11 +348,15 @@ impl Node {
     pub(crate) fn end_step(&mut self, context: &mut Context<'_>) {
         self.release_delayed(context);
         self.follow_role(context);
+        self.end_idleness();
         if self.now >= self.next_sweep {
+            self.swept_at = self.now;
             self.next_sweep = self.now + SWEEP_INTERVAL;
             self.sweep(context);
+            self.is_idle = !self.has_work();
         } else if self.leases.lessor.rests_until().is_some_and(|at| at <= self.now) {
             self.propose_lease_ends(context);
+            self.end_idleness();
         }
     }
 

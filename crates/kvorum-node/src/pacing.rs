@@ -84,6 +84,11 @@ impl Pacing {
         self.delayed.len()
     }
 
+    /// Whether this member or a peer reports a lag.
+    pub(crate) fn has_lag(&self) -> bool {
+        self.own.lag > 0 || !self.peers.is_empty()
+    }
+
     /// The peers that report a lag.
     pub(crate) fn lagging(&self) -> Vec<MemberId> {
         self.peers.keys().copied().collect()

@@ -28,6 +28,13 @@ pub(crate) struct Reads {
     confirmed: BTreeMap<Index, Vec<u64>>,
 }
 
+impl Reads {
+    /// Whether a read waits for its read index to be applied.
+    pub(crate) fn awaits_applier(&self) -> bool {
+        !self.confirmed.is_empty()
+    }
+}
+
 impl Node {
     /// Local callers' reads.
     pub(crate) fn read(&mut self, context: &mut Context<'_>, mut reads: Vec<ReadRequest>) {

@@ -73,6 +73,11 @@ impl Slowness {
         self.leader_index = self.leader_index.max(index);
     }
 
+    /// Whether this member is behind its leader, or its disk was slow a moment ago.
+    pub(crate) fn is_measuring(&self, applied: Index) -> bool {
+        applied < self.leader_index || self.slow_disk_for > 0
+    }
+
     /// The leader changed. Entries that the old one named may never be committed.
     pub(crate) fn forget_leader(&mut self) {
         (self.leader_index, self.slow_disk_for) = (0, 0);

@@ -12,8 +12,8 @@ use kvorum_mvcc::{FEATURE_LEVEL, MemView, ReadView, SnapshotReader, StateMachine
 use kvorum_node::peers::Links;
 use kvorum_node::recovery::Replica;
 use kvorum_node::{
-    AdminError, AdminReply, AdminRequest, Effect, Input, LaneMessage, LeaseCall, Node, PeerBody, PeerMessage,
-    Proposal, ReadRequest, Staged, TermBody, TermMessage, WriteFailure,
+    AdminError, AdminReply, AdminRequest, ApplyReport, Effect, Input, LaneMessage, LeaseCall, Node, PeerBody,
+    PeerMessage, Proposal, ReadRequest, Staged, TermBody, TermMessage, WriteFailure,
 };
 use kvorum_raft::{AppendResult, Entry, Index, LogId, MemberId, MessageBody, Micros, Term, Token};
 use kvorum_wal::SimDisk;
@@ -249,6 +249,14 @@ impl Process {
                 what,
             },
         );
+    }
+
+    /// As in the server, a routine report wakes only a replica that waits for it.
+    pub(crate) fn report_applied(&mut self, env: &mut Env, report: ApplyReport) {
+        if !report.is_routine() || self.node().awaits_applier() {
+            self.wake(env);
+        }
+        self.mailbox.others.push(Notice::Input(Input::Applied(report)));
     }
 
     /// Puts an input into the mailbox and wakes the replica.

@@ -442,7 +442,7 @@ impl Process {
         if env.has_bug(Bug::MembersNotTold) {
             report.cluster = None;
         }
-        self.push(env, Input::Applied(report));
+        self.report_applied(env, report);
     }
 
     /// These revisions, with the events that the applier had no room for read from the history.

@@ -63,6 +63,11 @@ impl QuotaMeter {
         self.surveyed_compaction
     }
 
+    /// Whether the charge waits for a removal or a survey.
+    pub fn is_waiting(&self) -> bool {
+        !matches!(self.wait, Wait::Nothing)
+    }
+
     /// Returns the bytes that count against the quota. `store` is the present [`StoreSpace::upkeep`] of the machine's store.
     pub fn measure<S: StoreSpace>(&mut self, machine: &StateMachine<S>, store: Upkeep) -> u64 {
         let revision = machine.compacted();

@@ -6,6 +6,7 @@ mod deletions;
 mod digests;
 mod forwards;
 mod founding;
+mod idle;
 mod join_tokens;
 mod leases;
 mod pacing;
