@@ -132,18 +132,17 @@ pub(super) fn election_timeout_of(replica: &ReplicaHandle) -> Duration {
     }
 }
 
-/// Returns when no leader has been known for three election timeouts.
+/// Returns when no leader has been known for three election timeouts, counted from this call at the earliest.
 pub async fn leaderless(core: &Core) {
-    let election_timeout = election_timeout_of(&core.handle);
-    let mut clock = tokio::time::interval(election_timeout / 2);
-    let mut since = None;
+    let mut changes = core.handle.leaderless_since();
     loop {
-        clock.tick().await;
-        if core.handle.leader() != 0 {
-            since = None;
-        } else if since.get_or_insert_with(Instant::now).elapsed()
-            >= election_timeout * LEADERLESS_ELECTION_TIMEOUTS
-        {
+        changes
+            .wait_for(Option::is_some)
+            .await
+            .map(drop)
+            .expect("the handle keeps the sender");
+        let patience = election_timeout_of(&core.handle) * LEADERLESS_ELECTION_TIMEOUTS;
+        if tokio::time::timeout(patience, changes.changed()).await.is_err() {
             return;
         }
     }

@@ -79,11 +79,12 @@ pub(super) struct Demotion {
 
 impl ReplicaHandle {
     /// Sends the clients away after each demotion of this site. Returns when the member stops.
-    pub async fn monitor_role(self, connections: Dismissal, phase: watch::Receiver<Phase>) {
+    pub async fn monitor_role(self, connections: Dismissal, mut phase: watch::Receiver<Phase>) {
         let demotion = self.demotion();
-        let is_running = || *phase.borrow() < Phase::Draining;
         let mut untroubled = Instant::now();
-        while is_running() {
+        while *phase.borrow() < Phase::Draining {
+            // This is read first, so that a whole round follows the promotion that ends the polling.
+            let has_role = self.is_standby_or_site();
             let role = self.role_for_clients();
             let standstill = (
                 matches!(role, Role::Fenced { .. }),
@@ -126,6 +127,12 @@ impl ReplicaHandle {
                 _ => {}
             }
             tokio::time::sleep(POLL_INTERVAL).await;
+            if !has_role && after == Stage::Primary {
+                tokio::select! {
+                    () = self.wait_until_standby_or_site() => untroubled = Instant::now(),
+                    _ = phase.wait_for(|phase| *phase >= Phase::Draining) => return,
+                }
+            }
         }
     }
 

@@ -121,6 +121,8 @@ struct Shared {
     standing: watch::Sender<(Readiness, bool)>,
     /// Since when no leader is known; `None` while one is.
     leaderless_since: watch::Sender<Option<Instant>>,
+    /// [`ReplicaHandle::is_standby_or_site`] as of the last published status.
+    standby_or_site: watch::Sender<bool>,
     /// Whether this member is [`Readiness::Ready`].
     is_ready: AtomicBool,
     /// The highest `(index, term)` of all applied writes. Updated before those writes are answered, so that
@@ -155,6 +157,7 @@ pub fn replica_handle<X: Send + 'static>(
         key_bytes_max: AtomicU64::new(node.cluster.settings.key_bytes_max),
         standing: watch::Sender::new((node.readiness, node.is_stranded)),
         leaderless_since: watch::Sender::new((node.leader == 0).then(Instant::now)),
+        standby_or_site: watch::Sender::new(false),
         is_ready: AtomicBool::new(node.readiness == Readiness::Ready),
         node: RwLock::new(Arc::new(node)),
         store_metrics: RwLock::new((store_metrics, StoreUpkeep::default())),
@@ -179,6 +182,12 @@ fn cluster_id_for_clients(identity: &Identity, state: &dyn LocalState) -> u64 {
 }
 
 impl Shared {
+    fn is_standby_or_site(&self) -> bool {
+        self.state
+            .following()
+            .is_some_and(|following| following.is_active() || following.site.is_some())
+    }
+
     fn refresh_cluster_id(&self) {
         let id = cluster_id_for_clients(&self.identity, &*self.state);
         self.cluster_id.store(id, Ordering::Relaxed);
@@ -253,6 +262,10 @@ impl ReplicaPort {
         self.0
             .standing
             .send_if_modified(|known| std::mem::replace(known, standing) != standing);
+        let is_standby_or_site = self.0.is_standby_or_site();
+        self.0
+            .standby_or_site
+            .send_if_modified(|known| std::mem::replace(known, is_standby_or_site) != is_standby_or_site);
         // Last, so that the calls that this wakes see the whole status.
         if is_leaderless != was_leaderless {
             self.0
@@ -630,6 +643,21 @@ impl ReplicaHandle {
             Answer::Write(result) => result,
             _ => unreachable!("only the answer to a command has records"),
         }
+    }
+
+    /// Whether this cluster copies another one, or has a role among sites.
+    pub(super) fn is_standby_or_site(&self) -> bool {
+        self.0.is_standby_or_site()
+    }
+
+    /// Waits until this cluster copies another one, or has a role among sites. Most clusters never do.
+    pub async fn wait_until_standby_or_site(&self) {
+        let mut changes = self.0.standby_or_site.subscribe();
+        changes
+            .wait_for(|is_one| *is_one)
+            .await
+            .map(drop)
+            .expect("this handle keeps the sender");
     }
 
     /// The checks of a standby that wait for this member.

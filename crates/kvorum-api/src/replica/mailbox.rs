@@ -116,6 +116,8 @@ struct State<X> {
     waker: Option<Waker>,
     /// The thread that last spawned a task to wake `waker`. Further requests from that thread need no second task.
     waking_thread: Option<std::thread::ThreadId>,
+    /// Whether [`Mailbox::send_lazily`] wakes the receiver.
+    is_eager: bool,
 }
 
 impl<X> Mailbox<X> {
@@ -127,6 +129,7 @@ impl<X> Mailbox<X> {
             asleep: false,
             waker: None,
             waking_thread: None,
+            is_eager: true,
         };
         Mailbox {
             state: Mutex::new(state),
@@ -141,6 +144,25 @@ impl<X> Mailbox<X> {
         let mut state = self.lock();
         state.batch.others.push(input);
         self.signal(state);
+    }
+
+    /// Like [`Self::send`], but wakes only an [eager](Self::set_eager) receiver. Otherwise the input keeps its place until the next batch.
+    pub fn send_lazily(&self, input: X) {
+        let mut state = self.lock();
+        state.batch.others.push(input);
+        if state.is_eager {
+            self.signal(state);
+        }
+    }
+
+    /// Sets whether lazy inputs wake the receiver. The receiver calls this before [`Self::poll_take`], which returns the earlier ones.
+    pub fn set_eager(&self, is_eager: bool) {
+        self.lock().is_eager = is_eager;
+    }
+
+    /// Whether no input is queued.
+    pub fn is_empty(&self) -> bool {
+        self.lock().batch.is_empty()
     }
 
     /// Like [`Self::send`] for several inputs. Takes the lock once and wakes the replica's thread at most once.
@@ -380,14 +402,43 @@ mod tests {
         assert!(batch.is_empty());
     }
 
+    struct Wakes(Mutex<usize>);
+
+    impl std::task::Wake for Wakes {
+        fn wake(self: Arc<Self>) {
+            *self.0.lock().unwrap() += 1;
+        }
+    }
+
+    #[test]
+    fn lazy_input_wakes_only_an_eager_receiver_and_keeps_its_place() {
+        for is_eager in [false, true] {
+            let wakes = Arc::new(Wakes(Mutex::new(0)));
+            let waker = wakes.clone().into();
+            let mut context = Context::from_waker(&waker);
+            let mailbox = Mailbox::new(1, unlimited());
+            let mut batch = Batch::default();
+            mailbox.set_eager(is_eager);
+            assert!(mailbox.poll_take(&mut batch, &mut context).is_pending());
+
+            mailbox.send_lazily(1);
+            assert_eq!(*wakes.0.lock().unwrap(), usize::from(is_eager));
+            mailbox.send(2);
+            assert_eq!(*wakes.0.lock().unwrap(), 1);
+            assert!(mailbox.poll_take(&mut batch, &mut context).is_ready());
+            assert_eq!(batch.others, [1, 2]);
+
+            batch.clear();
+            mailbox.send_lazily(3);
+            assert!(
+                mailbox.poll_take(&mut batch, &mut context).is_ready(),
+                "the receiver never falls asleep on an input"
+            );
+        }
+    }
+
     #[tokio::test]
     async fn requests_wake_the_receiver_once_and_only_after_the_running_task() {
-        struct Wakes(Mutex<usize>);
-        impl std::task::Wake for Wakes {
-            fn wake(self: std::sync::Arc<Self>) {
-                *self.0.lock().unwrap() += 1;
-            }
-        }
         let wakes = std::sync::Arc::new(Wakes(Mutex::new(0)));
         let (waker, mailbox) = (wakes.clone().into(), Mailbox::<()>::new(8, WriteBudget::new(100)));
         for round in 0..2 {

@@ -10,8 +10,7 @@
 
 use std::cell::Cell;
 use std::future::Future;
-use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::pin::{Pin, pin};
 use std::sync::{Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
@@ -25,10 +24,8 @@ use crate::activity::trace;
 use crate::errors::{ReadError, WriteError};
 use crate::replica::cancellation::{Cancellation, Cancellations};
 
-/// How often deadlines are checked while callers wait.
-const TICK: Duration = Duration::from_millis(20);
-/// A shard stops its deadline timer after this many consecutive ticks in which no caller waits.
-const IDLE_TICKS: u32 = 50;
+/// A wait ends this long after its deadline, so that one check serves all deadlines in that time.
+const DEADLINE_SLACK: Duration = Duration::from_millis(10);
 
 thread_local! {
     /// Index of the shard of [`Pending`] that requests on this thread use.
@@ -94,6 +91,8 @@ struct Waiters {
     counts: [usize; 4],
     next: u64,
     closed: bool,
+    /// When the dispatcher next checks the deadlines. A caller that needs an earlier check moves it, and wakes the dispatcher.
+    check_at: Option<Instant>,
 }
 
 impl Waiters {
@@ -119,8 +118,6 @@ struct Shard {
     waiters: Mutex<Waiters>,
     inbox: Mutex<Vec<(u64, Answer)>>,
     bell: Notify,
-    /// Whether the dispatcher's deadline timer is running. If not, a new caller must wake the dispatcher.
-    ticking: AtomicBool,
 }
 
 /// The callers that wait for answers of the replica.
@@ -213,10 +210,12 @@ impl Pending {
                 answer: None,
             },
         );
-        drop(waiters);
-        if !shard.ticking.load(Ordering::Relaxed) {
+        let check_at = deadline + DEADLINE_SLACK;
+        if waiters.check_at.is_none_or(|planned| check_at < planned) {
+            waiters.check_at = Some(check_at);
             shard.bell.notify_one();
         }
+        drop(waiters);
         if matches!(kind, Kind::Write) {
             self.cancellations
                 .tie_to_request(Cancellation { seq: id, deadline });
@@ -309,30 +308,21 @@ impl Pending {
         set_worker(shard);
         let shard = &self.shards[shard];
         let (mut batch, mut wakers) = (Vec::new(), Vec::new());
-        let mut idle_ticks = 0;
-        let mut clock = tokio::time::interval(TICK);
-        clock.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut timer = pin!(tokio::time::sleep(Duration::ZERO));
         loop {
-            let ticking = shard.ticking.load(Ordering::Relaxed);
+            let check_at = shard.waiters().check_at.map(tokio::time::Instant::from_std);
+            if let Some(at) = check_at
+                && at != timer.deadline()
+            {
+                timer.as_mut().reset(at);
+            }
             tokio::select! {
                 biased;
-                () = shard.bell.notified() => {
-                    if !ticking {
-                        shard.ticking.store(true, Ordering::Relaxed);
-                        clock.reset();
-                    }
-                }
-                _ = clock.tick(), if ticking => {
+                () = shard.bell.notified() => {}
+                () = &mut timer, if check_at.is_some() => {
                     let now = Instant::now();
                     self.cancellations.forget_expired(now);
-                    let waiting = shard.expire(now, &mut wakers);
-                    idle_ticks = if waiting { 0 } else { idle_ticks + 1 };
-                    shard.ticking.store(idle_ticks < IDLE_TICKS, Ordering::Relaxed);
-                    // Check again for callers. A caller that registered just before `ticking` was cleared assumes that
-                    // the timer still runs, and sends no notification.
-                    if idle_ticks >= IDLE_TICKS && !shard.waiters().slots.is_empty() {
-                        shard.ticking.store(true, Ordering::Relaxed);
-                    }
+                    shard.expire(now, &mut wakers);
                 }
             }
             std::mem::swap(&mut *shard.inbox(), &mut batch);
@@ -366,8 +356,8 @@ impl Shard {
         }
     }
 
-    /// Ends the waits whose deadline has passed. Returns whether any caller waits.
-    fn expire(&self, now: Instant, wakers: &mut Vec<Waker>) -> bool {
+    /// Ends the waits whose deadline has passed, and plans the next check.
+    fn expire(&self, now: Instant, wakers: &mut Vec<Waker>) {
         let mut waiters = self.waiters();
         for slot in waiters.slots.values_mut() {
             if slot.deadline <= now && slot.answer.is_none() {
@@ -375,7 +365,9 @@ impl Shard {
                 wakers.extend(slot.waker.take());
             }
         }
-        !waiters.slots.is_empty()
+        let open = waiters.slots.values().filter(|slot| slot.answer.is_none());
+        let earliest = open.map(|slot| slot.deadline).min();
+        waiters.check_at = earliest.map(|deadline| deadline + DEADLINE_SLACK);
     }
 }
 
@@ -496,19 +488,26 @@ mod tests {
     }
 
     #[test]
-    fn a_deadline_is_kept_whether_the_dispatcher_ticks_or_sleeps() {
+    fn a_deadline_wakes_a_dispatcher_that_has_no_timer() {
         with_table(1, 100, async |table| {
             for _ in 0..2 {
                 let started = Instant::now();
                 let answer = register(&table, Kind::Write, soon(30)).unwrap().await;
                 assert!(matches!(answer, Answer::Write(Err(WriteError::TimedOut))));
                 assert!(started.elapsed() >= Duration::from_millis(30));
-                // Without waiting callers, the dispatcher soon stops ticking.
-                let deadline = soon(20_000);
-                while table.shards[0].ticking.load(Ordering::Relaxed) {
-                    assert!(Instant::now() < deadline, "the dispatcher must stop ticking");
-                    tokio::time::sleep(TICK).await;
-                }
+                assert_eq!(table.shards[0].waiters().check_at, None);
+            }
+        });
+    }
+
+    #[test]
+    fn deadlines_are_kept_in_any_order_of_arrival() {
+        with_table(1, 100, async |table| {
+            let _patient = register(&table, Kind::Read, soon(3_600_000)).unwrap();
+            tokio::task::yield_now().await;
+            for wait in [60, 20, 100].map(|millis| register(&table, Kind::Read, soon(millis)).unwrap()) {
+                let answer = tokio::time::timeout(Duration::from_secs(60), wait).await.unwrap();
+                assert!(is_read(&answer, Err(ReadError::TimedOut)));
             }
         });
     }
