@@ -1,6 +1,7 @@
 //! The replica's monotonic clock. On Linux it keeps counting while the machine is suspended (CLOCK_BOOTTIME). After a
 //! suspend, a leader therefore does not serve reads under an expired leader lease.
 
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use kvorum_raft::Micros;
@@ -21,7 +22,11 @@ pub fn deadline(now: Micros, at: Instant, instant_now: Instant) -> Micros {
     now + at.saturating_duration_since(instant_now).as_micros() as u64
 }
 
-/// Converts a time on this clock to an [`Instant`] for use in a timer. The inverse of [`deadline`].
-pub fn wake_at(now: Micros, at: Micros, instant_now: Instant) -> Instant {
-    instant_now + Duration::from_micros(at.saturating_sub(now))
+/// Sleeps for at most `interval`, until its next multiple since the first call. Periodic checks thereby share their wake-ups.
+pub async fn next_tick(interval: Duration) {
+    static EPOCH: LazyLock<Instant> = LazyLock::new(Instant::now);
+    let epoch = *EPOCH;
+    let now = Instant::now();
+    let passed = Duration::from_nanos(((now - epoch).as_nanos() % interval.as_nanos()) as u64);
+    tokio::time::sleep_until((now - passed + interval).into()).await;
 }

@@ -13,4 +13,5 @@ pub(crate) mod replica;
 pub(crate) mod scrub;
 pub(crate) mod settings_log;
 pub(crate) mod standby;
+pub(crate) mod timer;
 pub(crate) mod upgrade_log;

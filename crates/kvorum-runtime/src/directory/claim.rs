@@ -13,7 +13,10 @@ use std::time::Duration;
 use kvorum_mvcc::lsm::LostFile;
 use kvorum_wal::disk::RealLock;
 
-const POLL: Duration = Duration::from_millis(100);
+use crate::clock;
+
+/// The log and the store check before their own writes, so this only decides how soon the member exits.
+const POLL: Duration = Duration::from_secs(1);
 
 /// A path leads to another directory than at the start.
 #[derive(Debug, thiserror::Error)]
@@ -68,7 +71,7 @@ impl Anchors {
     /// Returns when [`Anchors::check`] fails.
     pub(crate) async fn replaced(&self) -> Replaced {
         loop {
-            tokio::time::sleep(POLL).await;
+            clock::next_tick(POLL).await;
             // A disk that hangs must not hold up the replica, which runs on this thread.
             let anchors = self.clone();
             if let Ok(Err(replaced)) = tokio::task::spawn_blocking(move || anchors.check()).await {

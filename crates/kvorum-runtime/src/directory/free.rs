@@ -12,6 +12,7 @@ use kvorum_metrics::Exposition;
 use kvorum_node::space::{Disks, Reserve};
 
 use super::space::{SpaceWatch, mebibytes};
+use crate::clock;
 use crate::inbox::{Notice, NoticeSender};
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -114,7 +115,7 @@ pub(crate) async fn report_free_space(
         move |page| render(&shown.lock().expect("no panic while held"), page)
     });
     // The applier has measured the reserve by then.
-    let mut warn_from = Instant::now() + INTERVAL;
+    let mut warn_from = Instant::now() + INTERVAL / 2;
     loop {
         let store_bytes = replica.store_metrics().disk_bytes;
         let watched = space.clone();
@@ -156,7 +157,7 @@ pub(crate) async fn report_free_space(
         replica.noted().set(Condition::LowDisk, warnings);
         replica.noted().set(Condition::DiskFull, space.remedy());
         *shown.lock().expect("no panic while held") = disks;
-        tokio::time::sleep(INTERVAL).await;
+        clock::next_tick(INTERVAL).await;
     }
 }
 

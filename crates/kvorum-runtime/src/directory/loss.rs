@@ -13,6 +13,7 @@ use super::Directory;
 use super::claim::Anchors;
 use super::identity::Identity;
 use super::log_files::LogFiles;
+use crate::clock;
 use crate::inbox::InputSender;
 
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -42,7 +43,7 @@ impl LossWatch {
     /// Looks for a loss until there is one.
     pub(crate) async fn run(self: Arc<Self>) {
         loop {
-            tokio::time::sleep(INTERVAL).await;
+            clock::next_tick(INTERVAL).await;
             // A disk that hangs must not hold up the replica, which runs on this thread.
             let watch = self.clone();
             if let Ok(Some(_)) = tokio::task::spawn_blocking(move || watch.look()).await {

@@ -5,6 +5,8 @@ use std::time::Duration;
 use kvorum_api::condition::{Check, Condition};
 use kvorum_api::core::conditions::Conditions;
 
+use crate::clock;
+
 /// Interval of the checks until the member is ready.
 const STARTING_POLL: Duration = Duration::from_millis(50);
 /// Interval of the checks after that.
@@ -41,7 +43,7 @@ pub(crate) async fn report(conditions: &Conditions, report: &mut dyn FnMut(&Avai
             was_ready,
             description: obstacle.unwrap_or_else(|| "serving".to_owned()),
         });
-        tokio::time::sleep(if was_ready { RUNNING_POLL } else { STARTING_POLL }).await;
+        clock::next_tick(if was_ready { RUNNING_POLL } else { STARTING_POLL }).await;
     }
 }
 

@@ -355,7 +355,7 @@ impl Network {
             net.clone(),
             port.clone(),
             notices.clone(),
-            delays.health.clone(),
+            delays.health.subscribe(),
         );
         if let Some(why) = damage {
             rebuilder.begin(why.clone());
@@ -370,6 +370,7 @@ impl Network {
         };
         let receiver = SnapshotReceiver::new(
             directory.store_dir(),
+            directory.claim.anchors.clone(),
             store_options(options, identity),
             machine_options(options),
             stage.clone(),
@@ -435,6 +436,7 @@ fn run_threads(
     // The log replaces the spare that its recovery used only now, so that a failed start takes no space. It does so before the
     // store's reserve limits its claims, or each restart on a full disk would cost it a spare.
     log.wal().prepare_next().map_err(StartError::other)?;
+    let timer = workers::timer(&wiring)?;
     let space = workers::watch_space(options, &directory, &wiring, &network);
     if let Some(backup) = &backup {
         backup.watch_space(&space);
@@ -466,7 +468,7 @@ fn run_threads(
         measure,
         publish: publisher(options, &wiring, network.delays),
     };
-    let replica = workers::replica(node, outlets, withdrawal, &wiring);
+    let replica = workers::replica(node, timer, outlets, withdrawal, &wiring);
     Ok(Member {
         handle: wiring.handle,
         port: wiring.port,

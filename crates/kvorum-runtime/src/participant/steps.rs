@@ -71,8 +71,11 @@ impl Participant {
                     Err(error) => tracing::debug!("cannot look for a recovery: {error}"),
                 }
             }
-            let woken = tokio::time::timeout(self.options.pace().of(PAUSE), self.wake.notified()).await;
-            is_due = is_unsettled || woken.is_ok();
+            is_due = tokio::select! {
+                biased;
+                () = self.wake.notified() => true,
+                () = crate::clock::next_tick(self.options.pace().of(PAUSE)) => is_unsettled,
+            };
         }
         restart.request("the cluster is being recovered");
     }

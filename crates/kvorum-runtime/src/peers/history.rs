@@ -135,7 +135,7 @@ impl PeerNet {
     /// Repeats [`Self::look_for_rivals`] for ever. A later cluster does not call a member that it has removed.
     pub(crate) async fn keep_looking_for_rivals(self, addresses: Vec<String>) {
         loop {
-            sleep(INTERVAL).await;
+            clock::next_tick(INTERVAL).await;
             self.look_for_rivals(&addresses).await;
         }
     }
@@ -214,7 +214,7 @@ impl Shared {
     /// Compares again and again. Rivals go on, too, because their configurations may change.
     pub(super) async fn keep_comparing(self: Arc<Self>, channel: Channel) {
         loop {
-            sleep(INTERVAL).await;
+            clock::next_tick(INTERVAL).await;
             // A difference is recorded on both sides, which then refuse each other's messages.
             let _ = self.compare(channel.clone()).await;
         }

@@ -28,7 +28,7 @@ const GIVE_UP_AFTER: u64 = 30_000_000;
 async fn watch_leader(shared: Weak<Shared>, rescue: String) {
     let mut leaderless = Leaderless::default();
     loop {
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        clock::next_tick(LOOK_INTERVAL).await;
         let Some(shared) = shared.upgrade() else { return };
         if shared.replica.lost_files().is_some() {
             // The advice below is to stop the member, which could destroy the only copy.

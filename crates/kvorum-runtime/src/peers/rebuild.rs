@@ -11,6 +11,7 @@ use std::time::Duration;
 use kvorum_api::replica::handle::ReplicaPort;
 use kvorum_mvcc::{StoreError, lsm};
 use kvorum_node::{Health, Rebuild};
+use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
 use tonic::Code;
@@ -33,7 +34,7 @@ struct Shared {
     net: PeerNet,
     port: ReplicaPort,
     notices: NoticeSender,
-    health: Arc<Mutex<Health>>,
+    health: watch::Receiver<Health>,
     /// The task, while the store is damaged. Held while the damage is published, so that a late task publishes nothing.
     task: Mutex<Option<AbortHandle>>,
     /// Why this member could not store the last snapshot. Its sender may only see a broken stream.
@@ -46,7 +47,7 @@ impl Rebuilder {
         net: PeerNet,
         port: ReplicaPort,
         notices: NoticeSender,
-        health: Arc<Mutex<Health>>,
+        health: watch::Receiver<Health>,
     ) -> Self {
         let task = Mutex::default();
         Rebuilder(Arc::new(Shared {
@@ -149,7 +150,7 @@ impl Rebuilder {
             }
             sleep(PAUSE).await;
 
-            let wanted = self.0.health.lock().expect("no panic while held").rebuild.clone();
+            let wanted = self.0.health.borrow().rebuild.clone();
             let Some(wanted) = wanted.filter(|wanted| !wanted.has_snapshot) else {
                 continue;
             };

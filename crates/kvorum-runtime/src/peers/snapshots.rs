@@ -26,6 +26,7 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
+use crate::directory::claim::Anchors;
 use crate::inbox::{Notice, NoticeSender};
 use crate::peers::PeerNet;
 use crate::peers::handshake::encode;
@@ -336,6 +337,7 @@ pub struct SnapshotReceiver {
 
 struct ReceiverShared {
     store_dir: PathBuf,
+    anchors: Anchors,
     store_options: lsm::Options,
     machine_options: kvorum_mvcc::Options,
     stage: Stage,
@@ -353,6 +355,7 @@ struct Partial {
 impl SnapshotReceiver {
     pub(crate) fn new(
         store_dir: PathBuf,
+        anchors: Anchors,
         store_options: lsm::Options,
         machine_options: kvorum_mvcc::Options,
         stage: Stage,
@@ -362,6 +365,7 @@ impl SnapshotReceiver {
         let partial = Mutex::new(None);
         let shared = ReceiverShared {
             store_dir,
+            anchors,
             store_options,
             machine_options,
             stage,
@@ -473,6 +477,9 @@ impl ReceiverShared {
             true => Installer::begin_rebuild,
             false => Installer::begin,
         };
+        self.anchors
+            .check()
+            .map_err(|replaced| Status::unavailable(replaced.to_string()))?;
         let installer =
             begin(&self.store_dir, self.store_options.clone()).map_err(|error| self.failure(error.into()))?;
         SnapshotSink::new(installer.into_store()).map_err(|error| self.failure(error))

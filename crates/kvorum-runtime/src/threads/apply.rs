@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use kvorum_api::metrics::Metrics;
 use kvorum_api::replica::handle::{ReplicaPort, StoreMetrics, StoreUpkeep};
+use kvorum_api::replica::mailbox::Mailbox;
 use kvorum_api::replica::watching::WatchHandle;
 use kvorum_model::Error;
 use kvorum_mvcc::lsm::{InstallRecord, Scrub};
@@ -19,17 +20,21 @@ use tokio::sync::oneshot;
 
 use crate::clock;
 use crate::directory::recovery::settle_install;
-use crate::inbox::InputSender;
+use crate::inbox::Notice;
 use crate::peers::rebuild::Rebuilder;
 use crate::peers::snapshots::{Built, Stage, snapshot_for};
 use crate::threads::apply_space::ApplierSpace;
 
-/// Interval at which the store is maintained while there are no entries to apply.
-const IDLE: Duration = Duration::from_millis(50);
-/// The same while compacted history is being removed. A step is small, so [`IDLE`] would hold removal far below its rate limit.
+/// The pauses between maintenance steps double from this one, while there is no work.
+const PAUSE_MIN: Duration = Duration::from_millis(50);
+/// An idle member notices within this time that another program has filled its disk, or that a reader has found damage.
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// The pause while compacted history is being removed. A step is small, so [`PAUSE_MIN`] would hold removal far below its rate limit.
 const BETWEEN_REMOVALS: Duration = Duration::from_millis(5);
 /// Queued entries are merged into one batch until the batch has this many entries.
 const ENTRIES_MAX: usize = 8192;
+/// Larger entries are reported at once, because the replica holds their memory until then.
+const LAZY_REPORT_BYTES_MAX: usize = 64 << 10;
 /// How often the store's metrics are published, in ms.
 const METRICS_INTERVAL_MS: u64 = 200;
 
@@ -64,7 +69,7 @@ pub(crate) enum ApplyWork {
 
 pub(crate) struct Applier {
     pub(crate) driver: ApplyDriver<LsmStore>,
-    pub(crate) inbox: InputSender,
+    pub(crate) mailbox: Arc<Mailbox<Notice>>,
     pub(crate) port: ReplicaPort,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) watch: WatchHandle,
@@ -73,6 +78,8 @@ pub(crate) struct Applier {
     /// Pending snapshot requests, as (peer ID, log index). A snapshot is built once that index is applied.
     pub(crate) wanted: Vec<(u64, u64)>,
     pub(crate) metrics_at: u64,
+    /// When the applier last had work, or saw that the result of the store's background work is awaited.
+    pub(crate) busy_at: Instant,
     /// The log index up to which the store is flushed, as last reported to the replica.
     pub(crate) flushed_told: u64,
     /// Maximum bytes of entries to apply between two maintenance steps; a fraction of the memtable size. This limits
@@ -158,7 +165,7 @@ impl Applier {
                 ApplyWork::InstallSettled(last) => self.settle(last)?,
                 ApplyWork::DropStaged(staged) => drop(self.stage.take(staged)),
                 ApplyWork::Housekeep { time_ms } => {
-                    (self.inbox)(Input::Housekeeping(self.driver.housekeeping(time_ms)));
+                    self.report(Input::Housekeeping(self.driver.housekeeping(time_ms)));
                 }
                 ApplyWork::Defragment(done) => self.defragmenting.push(done),
                 ApplyWork::Metrics(done) => {
@@ -175,6 +182,7 @@ impl Applier {
             }
             self.build_wanted()?;
             self.maintain()?;
+            self.busy_at = Instant::now();
         }
     }
 
@@ -182,13 +190,15 @@ impl Applier {
     fn pause(&self) -> Duration {
         let machine = self.driver.machine();
         if self.space.keeper.is_store_full() {
-            IDLE
+            PAUSE_MIN
         } else if !self.defragmenting.is_empty() || machine.is_warming_up() {
             Duration::ZERO
         } else if machine.is_removing() {
             BETWEEN_REMOVALS
+        } else if self.space.is_short() {
+            PAUSE_MIN
         } else {
-            IDLE
+            self.busy_at.elapsed().clamp(PAUSE_MIN, PAUSE_MAX)
         }
     }
 
@@ -238,8 +248,17 @@ impl Applier {
         self.port.complete(done.replies);
         self.port.complete_unread(unread);
         self.flushed_told = done.report.flushed;
-        (self.inbox)(Input::Applied(done.report));
+        if done.report.is_routine() && bytes <= LAZY_REPORT_BYTES_MAX {
+            self.mailbox
+                .send_lazily(Notice::Input(Input::Applied(done.report)));
+        } else {
+            self.report(Input::Applied(done.report));
+        }
         Ok(())
+    }
+
+    fn report(&self, input: Input) {
+        self.mailbox.send(Notice::Input(input));
     }
 
     /// If the option `skip-entry` made the applier skip entries, flushes the store and logs the last skipped entry.
@@ -266,7 +285,8 @@ impl Applier {
             let meta = self.driver.snapshot_meta().map_err(|error| error.to_string())?;
             let snapshot = snapshot_for(&self.driver.machine().reader(), &self.port.member_label(peer));
             self.built.put(peer, snapshot);
-            (self.inbox)(Input::SnapshotBuilt { peer, meta });
+            self.mailbox
+                .send(Notice::Input(Input::SnapshotBuilt { peer, meta }));
         }
         Ok(())
     }
@@ -319,7 +339,7 @@ impl Applier {
         self.port.forget_tokens();
         tracing::info!(index = last.index, "installed a snapshot");
         self.watch.reset(report.revision);
-        (self.inbox)(Input::Installed { meta, report });
+        self.report(Input::Installed { meta, report });
         Ok(())
     }
 
@@ -340,13 +360,16 @@ impl Applier {
         self.defragment()?;
         let tally = self.driver.machine_mut().take_tally();
         self.metrics.note_store_work(tally, started);
+        if tally.removal_steps > 0 {
+            self.busy_at = started;
+        }
         if now_ms >= self.metrics_at || tally.has_removed_all {
             self.metrics_at = now_ms + METRICS_INTERVAL_MS;
             self.publish_store_metrics();
             let machine = self.driver.machine();
             if machine.flushed() > self.flushed_told {
                 self.flushed_told = machine.flushed();
-                (self.inbox)(Input::Applied(self.driver.progress()));
+                self.report(Input::Applied(self.driver.progress()));
             }
         }
         Ok(())
@@ -360,6 +383,9 @@ impl Applier {
             sessions: machine.sessions() as u64,
         };
         let charged_bytes = self.quota.measure(machine, store);
+        if store.is_survey_requested || self.quota.is_waiting() {
+            self.busy_at = Instant::now();
+        }
         let upkeep = StoreUpkeep {
             store,
             exempt_bytes: metrics.disk_bytes - charged_bytes,

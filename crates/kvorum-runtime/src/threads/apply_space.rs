@@ -5,14 +5,15 @@ use std::time::Duration;
 
 use kvorum_api::condition::Condition;
 use kvorum_api::replica::handle::ReplicaPort;
+use kvorum_api::replica::mailbox::Mailbox;
 use kvorum_mvcc::{LsmStore, StateMachine, StoreError};
-use kvorum_node::space::SpaceKeeper;
+use kvorum_node::space::{Disks, SpaceKeeper};
 use tokio::sync::watch;
 
 use crate::clock;
 use crate::directory::space::SpaceWatch;
 use crate::ending::End;
-use crate::inbox::{Notice, NoticeSender};
+use crate::inbox::Notice;
 
 /// Interval between checks whether a full disk has space again.
 const SPACE_RETRY: Duration = Duration::from_millis(250);
@@ -21,7 +22,7 @@ pub(crate) struct ApplierSpace {
     pub(crate) keeper: SpaceKeeper,
     pub(crate) disks: Arc<SpaceWatch>,
     pub(crate) port: ReplicaPort,
-    pub(crate) notices: NoticeSender,
+    pub(crate) mailbox: Arc<Mailbox<Notice>>,
     pub(crate) ended: watch::Receiver<Option<End>>,
 }
 
@@ -37,6 +38,11 @@ impl ApplierSpace {
         Ok(())
     }
 
+    /// Whether the log's or the store's disk is full.
+    pub(crate) fn is_short(&self) -> bool {
+        self.disks.full_parts().any()
+    }
+
     /// Reports a full disk, and pauses before the next attempt. Returns false if the member stops.
     pub(crate) fn wait(&mut self, store: &LsmStore, needed_bytes: u64) -> bool {
         self.keeper
@@ -48,7 +54,7 @@ impl ApplierSpace {
 
     fn report_room(&mut self, store: &LsmStore) {
         if let Some(room) = self.keeper.take_room() {
-            (self.notices)(Notice::Room(room));
+            self.mailbox.send_lazily(Notice::Room(room));
             let holders = store.holders().into_iter().map(|holder| holder.to_string());
             self.port.noted().set(Condition::HeldFiles, holders);
         }

@@ -4,7 +4,6 @@
 //! short delays are normal.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use kvorum_api::condition::Condition;
@@ -14,6 +13,7 @@ use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_metrics::Exposition;
 use kvorum_node::{Health, NodeStatus, Setback};
 use kvorum_raft::Micros;
+use tokio::sync::watch;
 
 use crate::directory::space::mebibytes;
 
@@ -152,15 +152,13 @@ impl Backpressure {
     }
 }
 
-/// The replica's last published health.
-pub(crate) type SharedHealth = Arc<Mutex<Health>>;
-
 /// Used only by the replica thread.
 pub(crate) struct Delays {
     handle: ReplicaHandle,
     /// Configured names of the initial members, by ID.
     initial_members: BTreeMap<u64, String>,
-    pub(crate) health: SharedHealth,
+    /// The replica's last published health.
+    pub(crate) health: watch::Sender<Health>,
     tracked: BTreeMap<Condition, Tracked>,
     backpressure: Backpressure,
     noted_at: Micros,
@@ -172,10 +170,10 @@ impl Delays {
         metrics: &Metrics,
         initial_members: BTreeMap<u64, String>,
     ) -> Self {
-        let health = SharedHealth::default();
+        let health = watch::Sender::new(Health::default());
         metrics.source({
-            let health = health.clone();
-            move |page| render(&health.lock().expect("no panic while held"), page)
+            let health = health.subscribe();
+            move |page| render(&health.borrow(), page)
         });
         Delays {
             handle,
@@ -213,9 +211,10 @@ impl Delays {
             }
         }
 
-        let handovers = health.slow_handovers;
-        let before = std::mem::replace(&mut *self.health.lock().expect("no panic while held"), health);
-        if handovers > before.slow_handovers {
+        let hands_over = health.slow_handovers > self.health.borrow().slow_handovers;
+        self.health
+            .send_if_modified(|known| std::mem::replace(known, health) != *known);
+        if hands_over {
             tracing::warn!(
                 "transferring leadership because a majority without this member is faster: check its disk and processor"
             );

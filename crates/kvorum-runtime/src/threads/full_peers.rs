@@ -8,23 +8,28 @@ use std::time::Duration;
 use kvorum_api::condition::Condition;
 use kvorum_api::core::peers::PeerCalls;
 use kvorum_api::replica::handle::ReplicaHandle;
+use kvorum_node::Health;
 use kvorum_proto::kvorum::v1::{CheckupRequest, PeerReportRequest};
+use tokio::sync::watch::Receiver;
 
 use crate::inbox::{Notice, NoticeSender};
 use crate::peers::PeerNet;
 use crate::peers::requests::PeerRequests;
-use crate::threads::delays::SharedHealth;
 
 const INTERVAL: Duration = Duration::from_millis(200);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Runs until the runtime stops. Sends no request while a majority is unhindered.
-pub(crate) async fn watch(net: PeerNet, health: SharedHealth, replica: ReplicaHandle, notices: NoticeSender) {
+/// Runs until the replica ends. Sleeps while a majority is unhindered.
+pub(crate) async fn watch(
+    net: PeerNet,
+    mut health: Receiver<Health>,
+    replica: ReplicaHandle,
+    notices: NoticeSender,
+) {
     let requests = PeerRequests::new(net.clone());
     let mut known = Vec::new();
     loop {
-        tokio::time::sleep(INTERVAL).await;
-        let now = health.lock().expect("no panic while held").clone();
+        let now = health.borrow().clone();
         let detail = now.is_majority_full.then(|| {
             let names: Vec<String> = known.iter().map(|peer| net.shared.label(*peer)).collect();
             format!("writes are refused until there is space on {}", names.join(", "))
@@ -39,6 +44,12 @@ pub(crate) async fn watch(net: PeerNet, health: SharedHealth, replica: ReplicaHa
         if full != known {
             notices(Notice::FullPeers(full.clone()));
             known = full;
+        }
+        tokio::time::sleep(INTERVAL).await;
+        let is_settled = known.is_empty() && !now.is_majority_full;
+        let is_hindered = |health: &Health| !health.needed_hindered.is_empty();
+        if is_settled && health.wait_for(is_hindered).await.is_err() {
+            return;
         }
     }
 }

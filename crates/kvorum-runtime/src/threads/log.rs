@@ -32,6 +32,8 @@ pub(crate) enum LogWork {
     Abandon {
         segment: u64,
     },
+    /// A disk has become full, so the store may need the space of spare segments.
+    TendSegments,
     Stop,
 }
 
@@ -119,7 +121,7 @@ impl<D: Disk> LogWriter<'_, D> {
 
             // A write that had to wait for space may have received more work.
             if self.work.received.is_empty() {
-                match self.work.channel.recv_timeout(SPACE_RETRY) {
+                match self.wait_for_work() {
                     Ok(first) => self.work.received.push_back(first),
                     Err(RecvTimeoutError::Timeout) => {}
                     Err(RecvTimeoutError::Disconnected) => return Ok(()),
@@ -144,6 +146,8 @@ impl<D: Disk> LogWriter<'_, D> {
                         Err(WalError::NoSpace { .. }) => {}
                         result => fatal_to_replica(result, self.inbox)?,
                     },
+                    // That follows each batch.
+                    LogWork::TendSegments => {}
                     LogWork::Stop => {
                         self.write(&mut persists)?;
                         return self.log.close();
@@ -152,6 +156,15 @@ impl<D: Disk> LogWriter<'_, D> {
             }
             self.write(&mut persists)?;
             fatal_to_replica(self.tend_segments(), self.inbox)?;
+        }
+    }
+
+    /// Times out only while a disk is full, because nothing announces free space.
+    fn wait_for_work(&mut self) -> Result<LogWork, RecvTimeoutError> {
+        if self.log.wal().space() == Space::Healthy && !self.space.full_parts().any() {
+            Ok(self.work.channel.recv()?)
+        } else {
+            self.work.channel.recv_timeout(SPACE_RETRY)
         }
     }
 

@@ -4,11 +4,10 @@
 //! without a context switch. The log and the store have their own threads, so a slow disk does not delay heartbeats.
 
 use std::future::poll_fn;
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::Sender;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use kvorum_api::activity::now_ms;
 use kvorum_api::replica::mailbox::{Batch, Mailbox};
@@ -17,7 +16,7 @@ use kvorum_mvcc::ClusterState;
 use kvorum_node::{
     Effect, Health, Input, LaneMessage, LeaseCall, Node, NodeStatus, Proposal, ReadRequest, Unmeasured,
 };
-use kvorum_raft::{Message, Micros};
+use kvorum_raft::Message;
 
 use crate::clock;
 use crate::ending::End;
@@ -25,9 +24,7 @@ use crate::inbox::Notice;
 use crate::peers::PeerNet;
 use crate::threads::apply::ApplyWork;
 use crate::threads::log::{FetchWork, LogWork};
-
-/// How often the replica's status is published, in µs. Changes such as a new leader or term are published at once.
-const STATUS_INTERVAL: Micros = 50_000;
+use crate::threads::timer::Timer;
 
 /// Called when the replicated member list or the cluster settings change.
 pub(crate) type OnCluster = Box<dyn Fn(&Arc<ClusterState>) + Send>;
@@ -48,27 +45,29 @@ pub(crate) struct Outlets {
 /// Runs the event loop until `stop` is set or the replica stops itself. `stop` is checked after each wake-up.
 pub(crate) async fn run(
     mut node: Node,
+    mut timer: Timer,
     mailbox: &Mailbox<Notice>,
     mut outlets: Outlets,
     stop: &AtomicBool,
 ) -> End {
     let (mut batch, mut effects) = (Batch::default(), Vec::new());
-    let (mut publish_at, mut published) = (0, None);
-    let (mut timer, mut timer_at) = (pin!(tokio::time::sleep(Duration::ZERO)), 0);
+    let mut published = None;
     loop {
-        // Yields so that the peer connections on this thread can send and receive, even if the mailbox is never empty.
-        tokio::task::yield_now().await;
-        let wake = node.next_deadline().min(publish_at);
-        if wake < timer_at || timer.is_elapsed() {
-            timer_at = wake;
-            timer
-                .as_mut()
-                .reset(clock::wake_at(clock::now(), wake, Instant::now()).into());
+        // The peer connections on this thread must send and receive, even if the mailbox is never empty.
+        if !mailbox.is_empty() {
+            tokio::task::yield_now().await;
+        }
+        mailbox.set_eager(node.awaits_applier());
+        // Each heartbeat postpones the deadline of an idle follower, whose timer therefore never fires.
+        if node.is_idle() {
+            timer.fire_at(node.next_deadline());
+        } else {
+            timer.fire_by(node.next_deadline());
         }
         tokio::select! {
             biased;
             () = poll_fn(|context| mailbox.poll_take(&mut batch, context)) => {}
-            () = &mut timer => {}
+            () = timer.fired() => {}
         }
         if stop.load(Ordering::Acquire) {
             node.close(clock::now(), &mut effects);
@@ -79,7 +78,8 @@ pub(crate) async fn run(
             return End::Stopped;
         }
         cancel_writes(&mut node, &outlets.pending);
-        feed(&mut node, &mut batch, &mut effects);
+        note_wall_clock(&mut node);
+        feed(&mut node, &mut batch, &outlets, &mut effects);
         for effect in effects.drain(..) {
             if let Some(end) = carry_out(effect, &outlets) {
                 (outlets.publish)(node.status(), node.health());
@@ -92,20 +92,18 @@ pub(crate) async fn run(
         if let Some(deletions) = node.take_unmeasured() {
             (outlets.measure)(deletions);
         }
-        let (now, noted) = (
-            clock::now(),
-            Some((
-                node.leader(),
-                node.is_leader(),
-                node.raft().term(),
-                is_voter(&node),
-                node.readiness(),
-                node.is_stranded(),
-            )),
-        );
-        if now >= publish_at || noted != published {
-            (publish_at, published) = (now + STATUS_INTERVAL, noted);
-            note_wall_clock(&mut node);
+        // The status is published after each sweep, and at once after a change that requests depend on.
+        let noted = Some((
+            node.swept_at(),
+            node.leader(),
+            node.is_leader(),
+            node.raft().term(),
+            is_voter(&node),
+            node.readiness(),
+            node.is_stranded(),
+        ));
+        if noted != published {
+            published = noted;
             (outlets.publish)(node.status(), node.health());
         }
     }
@@ -141,11 +139,17 @@ fn cancel_writes(node: &mut Node, pending: &Pending) {
 
 /// Passes a batch to the event loop. Inputs from peers and other threads go first: they may complete pending requests,
 /// which makes room for the new requests in the batch.
-fn feed(node: &mut Node, batch: &mut Batch<Notice>, effects: &mut Vec<Effect>) {
+fn feed(node: &mut Node, batch: &mut Batch<Notice>, outlets: &Outlets, effects: &mut Vec<Effect>) {
     let (now, instant) = (clock::now(), Instant::now());
     for notice in batch.others.drain(..) {
         match notice {
-            Notice::Input(input) => node.step(now, input, effects),
+            Notice::Input(input) => {
+                if matches!(input, Input::Space { exhausted: true }) {
+                    // An error means that the member is stopping.
+                    let _ = outlets.log.send(LogWork::TendSegments);
+                }
+                node.step(now, input, effects);
+            }
             Notice::TermMessage(message) => node.receive_term_message(now, message, effects),
             Notice::PeerConnected { peer, feature_level } => node.peer_connected(peer, feature_level),
             Notice::PeerRefused(peer) => node.peer_refused(now, peer, effects),

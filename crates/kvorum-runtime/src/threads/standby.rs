@@ -37,6 +37,7 @@ pub(crate) async fn run(options: &MemberOptions, standby: &Arc<Standby>, handle:
             return "its cluster is a standby and is not promoted; start it with --standby-of".to_owned();
         }
         tokio::time::sleep(READY_POLL).await;
+        handle.wait_until_standby_or_site().await;
     }
     match on_own_thread(options, standby.clone()).await {
         Ok(()) => unreachable!("the work for a site does not end"),

@@ -30,6 +30,7 @@ mod forbidding;
 mod handshakes;
 mod history;
 mod http;
+mod idle;
 mod import;
 mod inspect;
 #[cfg(target_os = "linux")]

@@ -3,6 +3,7 @@
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
+use std::time::Instant;
 
 use kvorum_api::replica::watching::WatchDriver;
 use kvorum_mvcc::{LsmStore, Reader};
@@ -28,6 +29,7 @@ use crate::threads::log::{FetchWork, LogWork, run_reader, run_writer};
 use crate::threads::log_metrics::LogMetrics;
 use crate::threads::replica::{self, Outlets};
 use crate::threads::scrub::Scrubber;
+use crate::threads::timer::Timer;
 
 /// A running thread, and the channel on which it waits.
 pub(super) struct Worker<Work> {
@@ -52,7 +54,7 @@ pub(super) fn watch_space(
     let space = Arc::new(SpaceWatch::new(log_need, store_need, wiring.inbox.clone()));
     wiring.runtime.spawn(full_peers::watch(
         network.net.clone(),
-        network.delays.health.clone(),
+        network.delays.health.subscribe(),
         wiring.handle.clone(),
         wiring.notices.clone(),
     ));
@@ -106,7 +108,7 @@ pub(super) fn applier(
 ) -> Result<Worker<ApplyWork>, StartError> {
     let applier = Applier {
         driver,
-        inbox: wiring.inbox.clone(),
+        mailbox: wiring.mailbox.clone(),
         port: wiring.port.clone(),
         metrics: wiring.metrics.clone(),
         watch: wiring.watch.clone(),
@@ -114,6 +116,7 @@ pub(super) fn applier(
         stage: network.stage.clone(),
         wanted: Vec::new(),
         metrics_at: 0,
+        busy_at: Instant::now(),
         flushed_told: 0,
         piece_bytes,
         quota: QuotaMeter::new(quota_bytes, Scale::REAL),
@@ -121,7 +124,7 @@ pub(super) fn applier(
             keeper: SpaceKeeper::new(quota_bytes, Scale::REAL),
             disks: space,
             port: wiring.port.clone(),
-            notices: wiring.notices.clone(),
+            mailbox: wiring.mailbox.clone(),
             ended: wiring.ended.clone(),
         },
         defragmenting: Vec::new(),
@@ -188,14 +191,25 @@ pub(super) fn withdrawal(
     }
 }
 
-pub(super) fn replica(node: Node, outlets: Outlets, withdrawal: Withdrawal, wiring: &Wiring) -> ReplicaTask {
+pub(super) fn timer(wiring: &Wiring) -> Result<Timer, StartError> {
+    let _context = wiring.runtime.enter();
+    Timer::new().map_err(|error| StartError::Other(format!("cannot create the replica's timer: {error}")))
+}
+
+pub(super) fn replica(
+    node: Node,
+    timer: Timer,
+    outlets: Outlets,
+    withdrawal: Withdrawal,
+    wiring: &Wiring,
+) -> ReplicaTask {
     let loss = wiring.ending.loss.clone();
     let mailbox = wiring.mailbox.clone();
     let stop = Arc::new(AtomicBool::new(false));
     let ended = task("replica", &wiring.ending, &wiring.runtime, {
         let stop = stop.clone();
         async move {
-            let end = replica::run(node, &mailbox, outlets, &stop).await;
+            let end = replica::run(node, timer, &mailbox, outlets, &stop).await;
             if matches!(end, End::Fatal(_))
                 && let Some(lost) = loss.look()
             {
