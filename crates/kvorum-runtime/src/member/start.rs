@@ -55,7 +55,7 @@ use crate::peers::handshake::own_hello;
 use crate::peers::history::OwnHistory;
 use crate::peers::rebuild::Rebuilder;
 use crate::peers::service::{self as peer_service, DrainSignal, PeerService};
-use crate::peers::snapshots::{Built, SnapshotReceiver, SnapshotSender, Stage};
+use crate::peers::snapshots::{Built, Outgoing, SnapshotReceiver, SnapshotSender, Stage};
 use crate::peers::{PeerNet, WINDOW_BYTES};
 use crate::threads::delays::Delays;
 use crate::threads::leadership::Leadership;
@@ -363,6 +363,7 @@ impl Network {
         let sender = SnapshotSender {
             net: net.clone(),
             built: built.clone(),
+            outgoing: Outgoing::default(),
             notices: notices.clone(),
             runtime: runtime.clone(),
             state: apply.machine().reader(),

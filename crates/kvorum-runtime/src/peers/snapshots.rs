@@ -10,6 +10,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -22,7 +23,9 @@ use kvorum_node::{Input, Staged};
 use kvorum_proto::kvorum::v1::{SnapshotChunk, SnapshotDone, SnapshotOffer};
 use kvorum_raft::{Configuration, LogId, Message, MessageBody, SnapshotMeta};
 use sha2::{Digest, Sha256};
+use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc};
+use tokio::task::JoinHandle;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
@@ -61,12 +64,48 @@ impl Built {
     }
 }
 
+/// The latest transfer that Raft has ordered for each peer.
+#[derive(Clone, Default)]
+pub(crate) struct Outgoing(Arc<Mutex<BTreeMap<u64, TransferTask>>>);
+
+struct TransferTask {
+    is_replaced: Arc<AtomicBool>,
+    task: JoinHandle<()>,
+}
+
+impl Outgoing {
+    /// Runs `transfer` in the place of the earlier one to `peer` (SN1). That one ends first, so the peer can resume after its
+    /// chunks. A transfer must end when its flag `is_replaced` is set.
+    fn replace(
+        &self,
+        runtime: &Handle,
+        peer: u64,
+        is_replaced: Arc<AtomicBool>,
+        transfer: impl Future<Output = ()> + Send + 'static,
+    ) {
+        let mut latest = self.0.lock().expect("no panic while held");
+        let earlier = latest.remove(&peer).map(|earlier| {
+            earlier.is_replaced.store(true, Ordering::Relaxed);
+            earlier.task
+        });
+        let task = runtime.spawn(async move {
+            if let Some(earlier) = earlier {
+                // Its outcome no longer matters.
+                let _ = earlier.await;
+            }
+            transfer.await;
+        });
+        latest.insert(peer, TransferTask { is_replaced, task });
+    }
+}
+
 #[derive(Clone)]
 pub(crate) struct SnapshotSender {
     pub(crate) net: PeerNet,
     pub(crate) built: Built,
+    pub(crate) outgoing: Outgoing,
     pub(crate) notices: NoticeSender,
-    pub(crate) runtime: tokio::runtime::Handle,
+    pub(crate) runtime: Handle,
     pub(crate) state: Reader<LsmStore>,
     /// Has one permit: this member sends one snapshot for a rebuild at a time.
     pub(crate) rebuilds: Arc<Semaphore>,
@@ -74,31 +113,34 @@ pub(crate) struct SnapshotSender {
 
 impl SnapshotSender {
     /// Streams the prepared snapshot to the peer `message.to`, followed by `message` itself. Reports the result to the
-    /// replica.
+    /// replica, unless a later call for this peer has replaced the transfer.
     pub(crate) fn send(&self, message: Message) {
         let sender = self.clone();
-        self.runtime.spawn(async move {
-            let peer = message.to;
-            let peer_metrics = sender.net.peer_metrics(peer);
-            let transfer = async {
-                let built = sender.built.take(peer);
-                let snapshot =
-                    built.ok_or_else(|| Status::internal("no snapshot was built for this peer"))?;
-                sender.transfer(message, snapshot, false).await
-            };
-            let ok = match peer_metrics.snapshots_sent.count(transfer).await {
-                Ok(()) => true,
-                Err(status) => {
-                    tracing::warn!(
-                        peer = sender.net.shared.label(peer),
-                        "cannot send a snapshot: {}",
-                        status.message()
-                    );
-                    false
-                }
-            };
-            (sender.notices)(Notice::Input(Input::SnapshotSent { peer, ok }));
-        });
+        let peer = message.to;
+        let built = self.built.take(peer);
+        let is_replaced = Arc::new(AtomicBool::new(false));
+        self.outgoing
+            .replace(&self.runtime, peer, is_replaced.clone(), async move {
+                let peer_metrics = sender.net.peer_metrics(peer);
+                let transfer = async {
+                    let snapshot =
+                        built.ok_or_else(|| Status::internal("no snapshot was built for this peer"))?;
+                    sender.transfer(message, snapshot, false, &is_replaced).await
+                };
+                let ok = match peer_metrics.snapshots_sent.count(transfer).await {
+                    _ if is_replaced.load(Ordering::Relaxed) => return,
+                    Ok(()) => true,
+                    Err(status) => {
+                        tracing::warn!(
+                            peer = sender.net.shared.label(peer),
+                            "cannot send a snapshot: {}",
+                            status.message()
+                        );
+                        false
+                    }
+                };
+                (sender.notices)(Notice::Input(Input::SnapshotSent { peer, ok }));
+            });
     }
 
     /// Sends a snapshot of the current state to `peer`, whose store is damaged.
@@ -150,7 +192,7 @@ impl SnapshotSender {
         let peer_metrics = self.net.peer_metrics(peer);
         let sent = peer_metrics
             .snapshots_sent
-            .count(self.transfer(message, snapshot, true))
+            .count(self.transfer(message, snapshot, true, &Arc::default()))
             .await;
         sent.map_err(|status| Status::unavailable(status.message()))?;
         Ok(SnapshotDone {
@@ -164,6 +206,7 @@ impl SnapshotSender {
         message: Message,
         snapshot: SnapshotReader<View>,
         is_rebuild: bool,
+        is_replaced: &Arc<AtomicBool>,
     ) -> Result<(), Status> {
         let peer = message.to;
         let offer = SnapshotOffer {
@@ -174,9 +217,13 @@ impl SnapshotSender {
         let mut snapshot = Some(snapshot);
         let mut last = Status::unavailable("the peer's address is not known");
         let mut tries = Tries::default();
-        while let Some(address) = tries.next(&self.net.addresses(peer)).map(str::to_owned) {
+        while let Some(address) = tries.next(&self.net.addresses(peer)).map(str::to_owned)
+            && !is_replaced.load(Ordering::Relaxed)
+        {
             let reader = snapshot.take().expect("each attempt returns it");
-            let (reader, result) = self.try_once(&address, offer.clone(), &message, reader).await?;
+            let (reader, result) = self
+                .try_once(&address, offer.clone(), &message, reader, is_replaced.clone())
+                .await?;
             match result {
                 Ok(()) => return Ok(()),
                 Err(status) => last = status,
@@ -188,13 +235,14 @@ impl SnapshotSender {
     }
 
     /// Makes one transfer attempt. Returns its result together with `reader`, so that a failed attempt can be resumed.
-    /// Returns `Err` only if the local snapshot cannot be read, which ends the transfer.
+    /// Returns `Err` only if the local snapshot cannot be read or the transfer is replaced, which ends it.
     async fn try_once(
         &self,
         address: &str,
         offer: SnapshotOffer,
         message: &Message,
         mut reader: SnapshotReader<View>,
+        is_replaced: Arc<AtomicBool>,
     ) -> Result<(SnapshotReader<View>, Result<(), Status>), Status> {
         let mut client = match self.net.shared.calls.connect(address).await {
             Ok(client) => client,
@@ -221,9 +269,24 @@ impl SnapshotSender {
             ..SnapshotChunk::default()
         };
         let (notices, peer) = (self.notices.clone(), message.to);
+        let replica = self.net.shared.replica.clone();
+        let mut due = Instant::now();
+        let after_frame = move |bytes: u64| {
+            if is_replaced.load(Ordering::Relaxed) {
+                return Err(Status::cancelled("a later snapshot has replaced it"));
+            }
+            notices(Notice::SnapshotProgress(peer));
+            if replica.is_ready() {
+                due += Duration::from_micros(bytes * 1_000_000 / RATE_BYTES);
+                std::thread::sleep(due.saturating_duration_since(Instant::now()));
+            } else {
+                // This leader has committed nothing yet. As after a recovery, its quorum may be waiting for this very snapshot.
+                due = Instant::now();
+            }
+            Ok(())
+        };
         let read = tokio::task::spawn_blocking(move || {
-            let progress = || notices(Notice::SnapshotProgress(peer));
-            let result = stream_frames(&mut reader, resume_at, first, last, &chunks, progress);
+            let result = stream_frames(&mut reader, resume_at, first, last, &chunks, after_frame);
             (reader, result)
         });
         let answer = client.snapshot(ReceiverStream::new(receiver)).await;
@@ -242,7 +305,7 @@ impl SnapshotSender {
     }
 }
 
-/// Sends frames as fast as the receiver and the rate limit allow. A closed connection is not an error here, because the
+/// Sends frames as fast as the receiver and `after_frame` allow. A closed connection is not an error here, because the
 /// RPC already reports it to the caller.
 fn stream_frames(
     reader: &mut SnapshotReader<View>,
@@ -250,7 +313,7 @@ fn stream_frames(
     first: SnapshotChunk,
     last: SnapshotChunk,
     chunks: &mpsc::Sender<SnapshotChunk>,
-    progress: impl Fn(),
+    mut after_frame: impl FnMut(u64) -> Result<(), Status>,
 ) -> Result<(), Status> {
     let unreadable =
         |error: kvorum_mvcc::StoreError| Status::internal(format!("cannot read the snapshot: {error}"));
@@ -262,9 +325,8 @@ fn stream_frames(
     if chunks.blocking_send(first).is_err() {
         return Ok(());
     }
-    let (started, mut sent) = (Instant::now(), 0);
     while let Some(data) = reader.next_frame().map_err(unreadable)? {
-        sent += data.len() as u64;
+        let bytes = data.len() as u64;
         if chunks
             .blocking_send(SnapshotChunk {
                 data,
@@ -274,21 +336,18 @@ fn stream_frames(
         {
             return Ok(());
         }
-        progress();
-        let due = Duration::from_micros(sent * 1_000_000 / RATE_BYTES);
-        if let Some(early) = due.checked_sub(started.elapsed()) {
-            std::thread::park_timeout(early);
-        }
+        after_frame(bytes)?;
     }
     let _ = chunks.blocking_send(last);
     Ok(())
 }
 
-/// The ID of a snapshot: a hash of the cluster ID, the sender's ID and term, and the snapshot's last entry. Snapshots
-/// with the same ID have identical frames, so an interrupted transfer can resume if the ID matches.
+/// The ID of a snapshot: a hash of the cluster ID, the sender's ID, and the snapshot's last entry. An interrupted transfer
+/// resumes if the ID matches, also after its sender was elected again. If the frames differ after all, the receiver refuses the
+/// closing hash, and the next attempt starts over.
 fn snapshot_id(message: &Message) -> Bytes {
     let mut hash = Sha256::new();
-    for number in [message.cluster, message.from, message.term] {
+    for number in [message.cluster, message.from] {
         hash.update(number.to_le_bytes());
     }
     if let MessageBody::Snapshot { meta, .. } = &message.body {
@@ -512,5 +571,34 @@ impl ReceiverShared {
             complete: true,
             next_chunk: 0,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn later_transfer_to_a_peer_ends_the_earlier_one_and_waits_for_it() {
+        let outgoing = Outgoing::default();
+        let (ended, mut order) = mpsc::unbounded_channel();
+        let start = |name: &'static str, peer: u64, frames: usize| {
+            let is_replaced = Arc::new(AtomicBool::new(false));
+            let ended = ended.clone();
+            outgoing.replace(&Handle::current(), peer, is_replaced.clone(), async move {
+                for _ in 0..frames {
+                    tokio::task::yield_now().await;
+                }
+                ended
+                    .send((name, is_replaced.load(Ordering::Relaxed)))
+                    .expect("the test waits");
+            });
+        };
+        start("earlier", 1, 10);
+        start("later", 1, 0);
+        start("to another peer", 2, 0);
+        for expected in [("to another peer", false), ("earlier", true), ("later", false)] {
+            assert_eq!(order.recv().await, Some(expected));
+        }
     }
 }
