@@ -227,9 +227,16 @@ pub(crate) fn find(archive: &Archive, at: Option<Moment>) -> Result<Backup, Fail
 
 /// Like [`find`], for commands that follow the changes from that moment on. No changes lead across a recovery.
 pub(crate) fn find_within(archive: &Archive, at: Moment) -> Result<Backup, Failure> {
-    Backup::within(archive, moment_of(Some(at)))
-        .inspect(warn_of_notes)
-        .map_err(failure)
+    let found = Backup::new(archive, moment_of(Some(at))).map_err(failure)?;
+    if found.cluster() != archive.uuid() {
+        return Err(Failure::error(
+            "that point in time is before a recovery, and changes cannot be followed across one; to get its keys back, create a copy \
+             with `kvorum restore` and --at, and use `kvorum export --endpoints RESTORED` and `kvorum import`; `kvorum history` reads \
+             the earlier changes if --until is before the recovery too",
+        ));
+    }
+    warn_of_notes(&found);
+    Ok(found)
 }
 
 pub(crate) fn moment_of(at: Option<Moment>) -> BackupMoment {
@@ -391,6 +398,25 @@ fn verify(args: &VerifyArgs) -> Result<(), Failure> {
         // An old moment says nothing about the present backup.
         Ok(()) if args.at.is_some() => {}
         Ok(()) => verification.record_success().unwrap_or_else(warn),
+    }
+    if args.all {
+        verify_predecessors(args, &archive, &options)
+            .map_err(|failure| failure.context("the backup from before a recovery"))?;
+    }
+    Ok(())
+}
+
+/// Damage is not recorded here, because no new full backup of the members can repair it.
+fn verify_predecessors(args: &VerifyArgs, archive: &Archive, options: &MemberOptions) -> Result<(), Failure> {
+    for earlier in archive.earlier() {
+        // Retention has removed it, or its cluster never stored a full backup.
+        if earlier.catalog_to_restore().map_err(failure)?.awaits_first_base() {
+            continue;
+        }
+        verify_moments(args, &earlier, options).map_err(|unverified| match unverified {
+            Unverified::Damaged(error) => failure(error),
+            Unverified::Other(failure) => failure,
+        })?;
     }
     Ok(())
 }
