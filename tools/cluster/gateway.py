@@ -4,6 +4,7 @@ import base64
 import contextlib
 import http.client
 import json
+import select
 import ssl
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -88,6 +89,11 @@ class Connection:
     def close(self) -> None:
         """The next request connects again."""
         self._http.close()
+
+    def wait_for_close(self, timeout_s: float) -> None:
+        """Returns as soon as the member closes this idle connection, or else after the timeout."""
+        if self._http.sock and select.select([self._http.sock], [], [], timeout_s)[0]:
+            self.close()
 
     def get(self, path: str) -> tuple[int, str]:
         """Returns the HTTP status and the page. A status other than 200 is no failure here."""

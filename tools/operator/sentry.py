@@ -2,13 +2,14 @@
 
 import threading
 from collections.abc import Generator
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 
 import gateway
 from cluster import Machine
 from waiting import NotYet, Violation
 
-PAUSE_S = 0.1
+PAUSE_S = 0.05
+QUIET_S = 0.5
 TIMEOUT_S = 1.0
 # A serializable read needs no leader, so it gets an answer whenever any read would.
 COUNT_KEYS = gateway.ALL_KEYS | {"count_only": True, "serializable": True}
@@ -21,11 +22,14 @@ def never_empty(members: list[Machine]) -> Generator[None]:
     sightings: list[str] = []
 
     def watch(member: Machine) -> None:
-        while not is_over.wait(PAUSE_S):
-            with suppress(NotYet):
-                answer = gateway.call(member.client_port, "kv/range", COUNT_KEYS, TIMEOUT_S)
-                if int(answer.get("count", 0)) == 0:
-                    sightings.append(f"{member.label} serves an empty store: {answer}")
+        with closing(gateway.Connection(member.client, TIMEOUT_S)) as connection:
+            while not is_over.wait(PAUSE_S):
+                with suppress(NotYet):
+                    answer = connection.call("kv/range", COUNT_KEYS)
+                    if int(answer.get("count", 0)) == 0:
+                        sightings.append(f"{member.label} serves an empty store: {answer}")
+                # A member closes its connections when it restarts and when its wait ends. The next read follows at once.
+                connection.wait_for_close(QUIET_S)
 
     threads = [threading.Thread(target=watch, args=[member], daemon=True) for member in members]
     for thread in threads:
