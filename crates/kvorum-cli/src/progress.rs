@@ -11,17 +11,24 @@ const LINE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Runs `work`, which reports its step, the bytes done, and their total or 0.
 pub fn shown<T>(work: impl FnOnce(&mut dyn FnMut(&'static str, u64, u64)) -> T) -> T {
+    shown_since(&mut Instant::now(), work)
+}
+
+/// Like [`shown`], for one of several steps that are only long together. `shown_at` is the time of the last output.
+pub fn shown_since<T>(
+    shown_at: &mut Instant,
+    work: impl FnOnce(&mut dyn FnMut(&'static str, u64, u64)) -> T,
+) -> T {
     let style = ProgressStyle::with_template("{spinner} {msg}").expect("the template is well-formed");
     let (bar, is_terminal) = (
         ProgressBar::new_spinner().with_style(style),
         io::stderr().is_terminal(),
     );
-    let mut shown_at = Instant::now();
     let outcome = work(&mut |step, done, total| {
         if shown_at.elapsed() < if is_terminal { BAR_INTERVAL } else { LINE_INTERVAL } {
             return;
         }
-        shown_at = Instant::now();
+        *shown_at = Instant::now();
         let text = match total {
             0 if done == 0 => step.to_owned(),
             0 => format!("{step}: {}", rounded_size(done)),

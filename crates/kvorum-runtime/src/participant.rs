@@ -8,7 +8,7 @@ pub(crate) mod message;
 mod steps;
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -23,8 +23,10 @@ use tonic::{Request, Response, Status};
 
 use self::message::{Addresses, Data, Question, Report, ask_all};
 pub(crate) use self::steps::Settled;
+use crate::directory::aside::is_aside;
 use crate::directory::free::Free;
 use crate::directory::identity::Identity;
+use crate::directory::moves::entries;
 use crate::directory::placement::{log_dir, store_dir};
 use crate::peers::dial::Calls;
 use crate::succession::journal::{self, Journal, PROPOSAL, Proposal, VISIT};
@@ -145,6 +147,7 @@ impl Participant {
                 .or_else(|| Free::of(&options.data_dir))
                 .map(|free| free.bytes)
         };
+        let is_receiving = running.is_some() && matches!(data, Data::Empty);
         let mut report = Report {
             standing: Standing {
                 name: options.name.clone(),
@@ -168,6 +171,7 @@ impl Participant {
             cluster_id: identity.as_ref().map(Identity::cluster_id),
             free_log_bytes: free(log_dir(options)),
             free_store_bytes: free(store_dir(options)),
+            received_bytes: is_receiving.then(|| disk_bytes(&store_dir(options))),
             stale_settings: stale_settings(options),
             // Only the command needs this file, and it writes it anew.
             visit: journal::read(&options.data_dir, VISIT).unwrap_or(None),
@@ -238,6 +242,16 @@ pub(crate) fn configured(options: &MemberOptions, size: Option<usize>) -> Addres
         .into_iter()
         .map(|member| (member.name, member.address.to_string()))
         .collect()
+}
+
+/// The size of a directory without what is set aside in it. It is only shown as progress, so a file that cannot be read counts as empty.
+fn disk_bytes(dir: &Path) -> u64 {
+    let size = |entry: &PathBuf| match entry.symlink_metadata() {
+        Ok(file) if file.is_dir() => disk_bytes(entry),
+        file => file.map_or(0, |file| file.len()),
+    };
+    let found = entries(dir).unwrap_or_default();
+    found.iter().filter(|entry| !is_aside(entry)).map(size).sum()
 }
 
 fn stale_settings(options: &MemberOptions) -> Vec<String> {

@@ -84,6 +84,7 @@ pub fn run(
     let host = Host::open(options)?;
     let survey = operator.show(|progress| Survey::take(&host, progress))?;
     survey.describe().iter().for_each(|line| operator.tell(line));
+    checks::need(&host.options, &survey, request)?;
     checks::members(&host.options, &survey, request)?;
     if let Some(client_urls) = checks::login(&host.options, &survey) {
         operator.authorize(client_urls)?;

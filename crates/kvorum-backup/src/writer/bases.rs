@@ -226,7 +226,10 @@ impl Bases {
         let attempt = lowest.saturating_add(1 + u64::from(u16::from_le_bytes(seal::random())));
         let base = Base { point, attempt };
         let mut names = Vec::new();
-        let uploaded = self.store_parts(&archive, &base, frames, &mut names);
+        // After a recovery, no new write can be restored until this base is stored, and the operator waits for it.
+        let is_urgent = duty.tip.base.is_none() && !archive.predecessors().is_empty();
+        let rate_bytes = if is_urgent { u64::MAX } else { RATE_BYTES };
+        let uploaded = self.store_parts(&archive, &base, frames, rate_bytes, &mut names);
         // A complete base would make an empty mount point look like the backup.
         if let Err(error) = uploaded.and_then(|()| self.shared.reopen(&duty.standing)) {
             // What stays is removed by a later review.
@@ -255,6 +258,7 @@ impl Bases {
         archive: &Archive,
         base: &Base,
         mut frames: Frames,
+        rate_bytes: u64,
         names: &mut Vec<String>,
     ) -> Result<(), Error> {
         let (began, mut part, mut bytes, mut is_complete) = (Instant::now(), Vec::new(), 0, false);
@@ -270,7 +274,7 @@ impl Bases {
                 bytes += part.len() as u64;
                 part.clear();
                 std::thread::sleep(
-                    Duration::from_millis(bytes * 1000 / RATE_BYTES).saturating_sub(began.elapsed()),
+                    Duration::from_millis(bytes * 1000 / rate_bytes).saturating_sub(began.elapsed()),
                 );
             }
         }

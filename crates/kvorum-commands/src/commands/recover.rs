@@ -2,6 +2,7 @@
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::time::Instant;
 
 use clap::Args;
 use kvorum_cli::failure::Failure;
@@ -76,18 +77,27 @@ pub fn run(args: RecoverArgs) -> Result<(), Failure> {
         lost: args.lost.clone(),
         force: args.force,
     };
-    recover::run(member.options.clone(), &request, &mut Terminal { args, member }).map_err(Failure::error)
+    let options = member.options.clone();
+    let mut terminal = Terminal {
+        args,
+        member,
+        shown_at: Instant::now(),
+    };
+    recover::run(options, &request, &mut terminal).map_err(Failure::error)
 }
 
 struct Terminal {
     args: RecoverArgs,
     member: LocalMember,
+    /// The time of the last output.
+    shown_at: Instant,
 }
 
 impl Operator for Terminal {
     fn tell(&mut self, line: &str) {
         // A closed pipe must not end the command halfway.
         let _ = writeln!(io::stdout(), "{line}");
+        self.shown_at = Instant::now();
     }
 
     fn config(&self) -> Option<&Path> {
@@ -95,7 +105,7 @@ impl Operator for Terminal {
     }
 
     fn show<T>(&mut self, work: impl FnOnce(Progress<'_>) -> T) -> T {
-        progress::shown(work)
+        progress::shown_since(&mut self.shown_at, work)
     }
 
     fn authorize(&mut self, client_urls: Vec<String>) -> Result<(), String> {

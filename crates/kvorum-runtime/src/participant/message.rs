@@ -42,6 +42,8 @@ pub(crate) struct Report {
     pub(crate) cluster_id: Option<u64>,
     pub(crate) free_log_bytes: Option<u64>,
     pub(crate) free_store_bytes: Option<u64>,
+    /// The size of its store on the disk, while it receives its first snapshot.
+    pub(crate) received_bytes: Option<u64>,
     /// Its settings for a first start, which a successor outranks.
     pub(crate) stale_settings: Vec<String>,
     /// The content of its file `recovery/visit`.

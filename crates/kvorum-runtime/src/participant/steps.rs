@@ -300,10 +300,9 @@ impl Participant {
             return Ok(Settled::Successor(decided.successor));
         }
         Ok(Settled::Wait(format!(
-            "a recovery is unfinished: this member has no data of the recovered cluster {}, which has no leader; start {} and the \
+            "a recovery is unfinished on this member: it has no data of the recovered cluster {}, which has no leader; start the \
              other members, or if that does not help, run `kvorum recover` again",
-            short(decided.successor),
-            decided.host
+            short(decided.successor)
         )))
     }
 }

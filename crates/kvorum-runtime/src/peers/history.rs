@@ -441,8 +441,8 @@ impl Side<'_> {
 
 fn describe_namesake(name: &str) -> String {
     format!(
-        "{name}: this cluster was bootstrapped twice, as by a first member on an empty, restored or old disk; stop \
-         the side with the wrong data, move its directories aside, and add its members again with `kvorum member replace NAME`"
+        "{name}: this cluster was bootstrapped twice, as by a first member on an empty, restored or old disk, or it was recovered \
+         without members that still ran; stop the side with the wrong data, move its directories aside, and add its members again with `kvorum member replace NAME`"
     )
 }
 

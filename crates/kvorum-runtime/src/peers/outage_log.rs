@@ -154,7 +154,15 @@ impl Shared {
             let mut links = self.links();
             let response = parse_refusal(status, address, links.own().member);
             if matches!(response, Some((Responder::Member(id), Verdict::OtherCluster(1..))) if id == peer) {
-                self.note_namesake(self.label(peer));
+                // The peer's own calls are noted under its bare name, and it must be reported only once.
+                let name = self
+                    .replica
+                    .status()
+                    .cluster
+                    .members
+                    .get(&peer)
+                    .map(|member| member.name.clone());
+                self.note_namesake(name.unwrap_or_else(|| self.label(peer)));
             }
             links.failed(clock::now(), peer, failure, response)
         };

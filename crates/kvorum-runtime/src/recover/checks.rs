@@ -7,11 +7,12 @@ use kvorum_api::core::site::{Question as SiteQuestion, site_name};
 use kvorum_metrics::rounded_size;
 use kvorum_model::MemberRecord;
 use kvorum_mvcc::site::SiteId;
+use kvorum_node::shell::word;
 use kvorum_options::MemberOptions;
 
 use super::host::{Host, unsupported};
 use super::plan::{Plan, refused};
-use super::source::{Sources, clusters_in};
+use super::source::{self, Sources, clusters_in};
 use super::survey::{Survey, list};
 use super::{Operator, Request};
 use crate::bootstrap::restore::successor::{Staged, files};
@@ -36,14 +37,39 @@ pub(super) fn settings(options: &MemberOptions) -> Result<(), String> {
     }
 }
 
-pub(super) fn members(options: &MemberOptions, survey: &Survey, request: &Request) -> Result<(), String> {
-    let own = &options.name;
+/// Only a primary is recovered, and one that works only to a state that the operator has chosen.
+pub(super) fn need(options: &MemberOptions, survey: &Survey, request: &Request) -> Result<(), String> {
     if running_sites(survey).is_some_and(|sites| sites.takes_no_writes) {
         return Err(NO_PRIMARY.to_owned());
     }
-    if survey.has_leader() && !request.is_chosen() {
-        return Err("the cluster has a leader, so it needs no recovery; to go back to earlier data, give --at or --from".to_owned());
+    if !survey.has_leader() || request.is_chosen() {
+        return Ok(());
     }
+
+    // If all disks were rolled back to before a recovery, only the backup knows of it.
+    let location = &options.backup.to;
+    if !location.is_empty()
+        && let Ok(archive) = source::open(options, location)
+        && archive
+            .predecessors()
+            .iter()
+            .any(|earlier| survey.clusters().contains(earlier))
+    {
+        return Err(format!(
+            "the cluster has a leader, but its backup shows that a recovery has replaced it with cluster {}; if that cluster no longer \
+             runs, get its data with `kvorum recover --from {}`",
+            short(archive.uuid()),
+            word(location)
+        ));
+    }
+    Err(
+        "the cluster has a leader, so it needs no recovery; to go back to earlier data, give --at or --from"
+            .to_owned(),
+    )
+}
+
+pub(super) fn members(options: &MemberOptions, survey: &Survey, request: &Request) -> Result<(), String> {
+    let own = &options.name;
     if let Some(name) = request
         .lost
         .iter()

@@ -6,7 +6,7 @@ use kvorum_api::activity::now_ms;
 use kvorum_node::shell::word;
 
 use super::Operator;
-use super::host::{Host, POLL};
+use super::host::{Host, pause};
 use super::plan::{Plan, later_writes, withdrawn};
 use super::source;
 use super::survey::list;
@@ -39,8 +39,8 @@ pub(super) fn propose(host: &Host, recovery: &Recovery, progress: Progress<'_>) 
     };
     journal::write(&host.options.data_dir, PROPOSAL, &proposal)
         .map_err(|error| format!("cannot write the proposal: {error}"))?;
-    let deadline = Instant::now() + STEP_TIMEOUT;
-    while Instant::now() < deadline {
+    let began = Instant::now();
+    while began.elapsed() < STEP_TIMEOUT {
         progress("stopping the old cluster", 0, 0);
         if let Ok(report) = host.ask_own(Question::Attend) {
             let record = &report.standing.record;
@@ -55,7 +55,7 @@ pub(super) fn propose(host: &Host, recovery: &Recovery, progress: Progress<'_>) 
         host.advance().map_err(|error| {
             format!("{error}; {name} finishes or withdraws the recovery at its next start")
         })?;
-        std::thread::sleep(POLL);
+        pause(began);
     }
     Err(format!(
         "{name} has not decided the recovery; it finishes or withdraws it at its next start; see `kvorum doctor`"
@@ -74,7 +74,7 @@ pub(super) fn wait(
     let revision = recovery.origin.revision;
     if host.is_stopped() {
         let reports: Vec<Report> = host.ask_own(Question::Report).into_iter().collect();
-        tell_way_back(&host, recovery, &reports, source, operator);
+        tell_way_back(&host, plan, &reports, source, operator);
         operator.tell(&format!(
             "Revision {revision} is in place, but {} is stopped. Start it to finish the recovery.",
             recovery.host
@@ -83,8 +83,9 @@ pub(super) fn wait(
     }
 
     let timeout = STEP_TIMEOUT + Duration::from_secs(store_bytes / BYTES_PER_SECOND_MIN);
-    let reports = operator.show(|progress| wait_for_members(&host, recovery, timeout, progress))?;
-    tell_way_back(&host, recovery, &reports, source, operator);
+    let reports =
+        operator.show(|progress| wait_for_members(&host, recovery, store_bytes, timeout, progress))?;
+    tell_way_back(&host, plan, &reports, source, operator);
     if plan.keeps_backup {
         operator.show(|progress| wait_for_backup(&host, recovery.successor, timeout, progress))?;
     } else if !host.options.backup.to.is_empty() {
@@ -103,6 +104,7 @@ pub(super) fn wait(
 fn wait_for_members(
     host: &Host,
     recovery: &Recovery,
+    store_bytes: u64,
     timeout: Duration,
     progress: Progress<'_>,
 ) -> Result<Vec<Report>, String> {
@@ -110,10 +112,22 @@ fn wait_for_members(
     let addresses: Addresses = participants
         .map(|name| (name.clone(), recovery.seats[name].address.clone()))
         .collect();
-    let deadline = Instant::now() + timeout;
+    let began = Instant::now();
     loop {
-        progress("waiting for the members to receive the data", 0, 0);
         let answers = host.ask(addresses.clone(), Question::Report);
+        match answers
+            .values()
+            .flatten()
+            .filter_map(|report| report.received_bytes)
+            .min()
+        {
+            Some(bytes) => progress(
+                "sending the data to the members",
+                bytes.min(store_bytes),
+                store_bytes,
+            ),
+            None => progress("waiting for the members to serve", 0, 0),
+        }
         let is_missing = |name: &&String| {
             !answers[*name]
                 .as_ref()
@@ -123,13 +137,13 @@ fn wait_for_members(
         if missing.is_empty() {
             return Ok(answers.into_values().flatten().collect());
         }
-        if Instant::now() > deadline {
+        if began.elapsed() > timeout {
             return Err(format!(
                 "the recovery is decided, but these members do not serve yet: {missing}; they finish by themselves while they run; see \
                  `kvorum doctor`"
             ));
         }
-        std::thread::sleep(POLL);
+        pause(began);
     }
 }
 
@@ -152,15 +166,19 @@ fn wait_for_backup(
     timeout: Duration,
     progress: Progress<'_>,
 ) -> Result<(), String> {
-    let deadline = Instant::now() + timeout;
-    while Instant::now() < deadline {
-        progress("waiting for the first full backup", 0, 0);
+    let began = Instant::now();
+    let mut stored_bytes = 0;
+    while began.elapsed() < timeout {
         if let Ok(archive) = source::open(&host.options, &host.options.backup.to)
             && archive.uuid() == successor
-            && archive.catalog().is_ok_and(|catalog| !catalog.spans().is_empty())
+            && let Ok(catalog) = archive.catalog()
         {
-            return Ok(());
+            if !catalog.spans().is_empty() {
+                return Ok(());
+            }
+            stored_bytes = catalog.bytes();
         }
+        progress("waiting for the first full backup", stored_bytes, 0);
         std::thread::sleep(BACKUP_POLL);
     }
     Err(
@@ -170,13 +188,7 @@ fn wait_for_backup(
 }
 
 /// Names the newest data that was set aside. Of equal ones, it is that of the host.
-fn tell_way_back(
-    host: &Host,
-    recovery: &Recovery,
-    reports: &[Report],
-    source: Uuid,
-    operator: &mut impl Operator,
-) {
+fn tell_way_back(host: &Host, plan: &Plan, reports: &[Report], source: Uuid, operator: &mut impl Operator) {
     let kept = reports
         .iter()
         .filter_map(|report| Some((report, report.kept.as_ref()?)));
@@ -188,7 +200,11 @@ fn tell_way_back(
         )
     });
     let Some((report, kept)) = newest else { return };
-    let discarded = kept.revision - recovery.origin.revision;
+    let discarded = kept.revision - plan.recovery.origin.revision;
+    if plan.keeps_own_data && discarded <= 0 {
+        // That is the recovered state itself.
+        return;
+    }
     // A stopped host may have missed writes, and the others set their data aside only after its start.
     if kept.cluster == source && discarded > 0 && !host.is_stopped() {
         operator.tell(&format!("Discarded {}.", later_writes(discarded)));

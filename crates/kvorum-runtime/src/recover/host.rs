@@ -33,7 +33,8 @@ use crate::succession::switch;
 /// It is longer than the wait of a starting member, because a busy member must not pass for a lost one.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 const AUDIT_TIMEOUT: Duration = Duration::from_secs(1);
-pub(super) const POLL: Duration = Duration::from_millis(100);
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 pub(super) struct Host {
     pub(super) options: MemberOptions,
@@ -243,6 +244,11 @@ impl Drop for Stage {
             let _ = std::fs::remove_dir_all(&self.dir);
         }
     }
+}
+
+/// Sleeps between two questions of a wait. The pauses grow with the wait, because each question costs a busy member a handshake.
+pub(super) fn pause(began: Instant) {
+    std::thread::sleep((began.elapsed() / 8).clamp(PAUSE_MIN, PAUSE_MAX));
 }
 
 pub(super) fn unsupported(name: &str) -> String {

@@ -17,6 +17,8 @@ pub(super) struct Plan {
     pub(super) has_doubts: bool,
     /// Whether the successor takes over the location of the backup.
     pub(super) keeps_backup: bool,
+    /// Whether the source is the present data of the host.
+    pub(super) keeps_own_data: bool,
 }
 
 impl Plan {
@@ -41,6 +43,7 @@ impl Plan {
             lines: Vec::new(),
             has_doubts: false,
             keeps_backup: false,
+            keeps_own_data: false,
         };
         if !request.lost.is_empty() {
             plan.warn(&format!(
@@ -95,9 +98,11 @@ impl Plan {
         }
 
         let of_members = survey.newest().map(|(_, dataset)| dataset.revision);
+        let of_backup = sources.backed_up.map(|point| point.revision);
+        // A backup that ends with the source loses nothing.
         let newest = of_members
-            .max(sources.backed_up.map(|point| point.revision))
-            .unwrap_or(0);
+            .max(of_backup.filter(|last| *last != revision))
+            .unwrap_or(revision);
         let backed_up = sources.archive.as_ref().map(|archive| archive.uuid());
         let mut clusters = survey
             .newest()

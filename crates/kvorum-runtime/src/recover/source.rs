@@ -95,6 +95,7 @@ impl Sources {
             }
             None => choose_newest(options, survey, newest),
         };
+        plan.keeps_own_data = matches!(choice, Choice::Own);
         if let Choice::Backup(backup) = &choice {
             backup.notes().iter().for_each(|note| plan.warn(note));
             // One of the notes names both histories.

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use kvorum_options::MemberOptions;
 
-use super::host::{Host, POLL, unsupported};
+use super::host::{Host, pause, unsupported};
 use crate::bootstrap::restore::Progress;
 use crate::directory::identity::{initial_member_id, token_hash};
 use crate::participant::message::{Addresses, Data, NoReport, Question, ReplicaReport, Report};
@@ -40,7 +40,7 @@ impl Survey {
         let mut addresses = configured(options, None);
         addresses.extend([own]);
         let mut tried = BTreeSet::new();
-        let deadline = Instant::now() + READ_TIMEOUT;
+        let began = Instant::now();
         loop {
             progress("asking the members", 0, 0);
             tried.extend(addresses.clone());
@@ -69,7 +69,7 @@ impl Survey {
                         .retain(|report| survey.seats.contains_key(&report.standing.name));
                     return Ok(survey);
                 }
-                Some(report) if Instant::now() > deadline => {
+                Some(report) if began.elapsed() > READ_TIMEOUT => {
                     return Err(format!(
                         "{} has not read its data yet; see its log, and try again",
                         report.standing.name
@@ -77,7 +77,7 @@ impl Survey {
                 }
                 _ => addresses.extend(further),
             }
-            std::thread::sleep(POLL);
+            pause(began);
         }
     }
 
@@ -288,13 +288,15 @@ fn state_of(report: &Report) -> String {
         .decided
         .as_ref()
         .filter(|_| matches!(report.data, Data::Empty));
-    match record.agreed.last().or(decided) {
-        Some(Recovery { host, origin, .. }) => format!(
-            "{state}, and waits for the recovery of revision {} by {host}",
-            origin.revision
-        ),
-        None => state,
-    }
+    let (relation, Recovery { host, origin, .. }) = match (record.agreed.last(), decided) {
+        (Some(agreed), _) => ("waits for", agreed),
+        (None, Some(decided)) => ("has no data from", decided),
+        (None, None) => return state,
+    };
+    format!(
+        "{state}, and {relation} the recovery of revision {} by {host}",
+        origin.revision
+    )
 }
 
 pub(super) fn list<'a>(names: impl IntoIterator<Item = &'a String>) -> String {

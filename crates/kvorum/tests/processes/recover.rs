@@ -38,6 +38,9 @@ async fn members(count: usize, formation: Formation) -> Cluster {
             set(member, "founded-file", &member.data_dir.with_extension("founded"));
         }
         set(member, "backup-to", &backup);
+        // The members mostly wait, so heartbeats are most of their work.
+        member.settings.push("--heartbeat-interval=200ms".to_owned());
+        member.settings.push("--election-timeout=1s".to_owned());
     }
     cluster
 }
@@ -100,12 +103,8 @@ fn names_in(folder: &Path) -> Vec<String> {
 
 /// The first answer of the member must have the value, so an empty store fails the test.
 async fn has(member: &Member, value: &str) {
-    assert_eq!(
-        done(member, "get key --timeout 50s").await.stdout.trim(),
-        value,
-        "{}",
-        member.name
-    );
+    let record = member.client().get("key").await.unwrap();
+    assert_eq!(record.unwrap_or_default().value, value, "{}", member.name);
 }
 
 async fn all_have(cluster: &Cluster, value: &str) {
@@ -131,12 +130,13 @@ fn recover(member: &Member, words: &str) -> Command {
 }
 
 /// The command must succeed, and print these words.
-async fn recovers(member: &Member, words: &str, expected: &[&str]) {
+async fn recovers(member: &Member, words: &str, expected: &[&str]) -> Ran {
     let ran = Ran::of(recover(member, words)).await;
     assert!(
         ran.code == Some(0) && expected.iter().all(|words| ran.stdout.contains(words)),
         "{expected:?}: {ran:?}"
     );
+    ran
 }
 
 async fn refuses(member: &Member, words: &str, why: &str) -> Ran {
@@ -177,6 +177,18 @@ fn lose_disks(members: &[Member]) {
     members
         .iter()
         .for_each(|member| std::fs::remove_dir_all(&member.data_dir).unwrap());
+}
+
+/// Leaves only what is set aside, and the record of the recovery.
+fn remove_present_data(dir: &Path) {
+    for entry in dir.read_dir().unwrap().map(Result::unwrap) {
+        let name = entry.file_name().into_string().unwrap();
+        if entry.path().is_file() {
+            std::fs::remove_file(entry.path()).unwrap();
+        } else if name != "recovery" && !name.contains("set-aside") {
+            std::fs::remove_dir_all(entry.path()).unwrap();
+        }
+    }
 }
 
 fn has_set_aside(member: &Member) -> bool {
@@ -229,6 +241,25 @@ async fn cluster_goes_back_in_time_once_and_returns_to_the_data_that_was_set_asi
     recovers(&cluster.members[0], "--at 2 --yes", &["already recovered"]).await;
     has(host, "fourth").await;
 
+    let location = backup(&cluster).display().to_string();
+    let verified = try_run(&["backup", "verify", "--all", &location]).await;
+    assert!(
+        verified.code == Some(0) && verified.stdout.contains("verified revision 4 "),
+        "{verified:?}"
+    );
+    try_run(&[
+        "undo",
+        "key",
+        "--since=2",
+        "--from",
+        &location,
+        "--yes",
+        "--endpoints",
+        &host.client,
+    ])
+    .await
+    .failed(1, &["before a recovery", "`kvorum restore`"]);
+
     let (_, advice) = screen.split_once("run `kvorum recover ").unwrap();
     let (way_back, machine) = advice.split_once("` on the machine of ").unwrap();
     let (way_back, _) = way_back.split_once(" --config ").unwrap();
@@ -276,7 +307,7 @@ async fn backup_outranks_an_older_survivor_and_stale_settings() {
 }
 
 #[tokio::test]
-async fn running_survivor_is_the_source_with_log_and_store_elsewhere() {
+async fn survivor_and_then_its_set_aside_data_are_the_source_with_log_and_store_elsewhere() {
     let mut cluster = members(2, Formation::Discover).await;
     // On Linux, this is another file system, to which nothing can be renamed.
     let mount = tempfile::tempdir_in("/dev/shm")
@@ -305,16 +336,31 @@ async fn running_survivor_is_the_source_with_log_and_store_elsewhere() {
     restart(&mut cluster.members).await;
 
     refuses(&cluster.members[0], "--yes", "on the machine of n1").await;
-    recovers(&cluster.members[1], "--yes", &["revision 2 from the data of n1"]).await;
+    let ran = recovers(&cluster.members[1], "--yes", &["revision 2 from the data of n1"]).await;
+    assert!(
+        !ran.stdout.contains("To go back"),
+        "nothing was discarded: {ran:?}"
+    );
     all_have(&cluster, "only here").await;
     assert!(store.join("CURRENT").exists() && !cluster.members[1].data_dir.join("store").exists());
+
+    // Now n1 is like a member that has set its data aside, and whose host has lost the new data before sending it.
+    kill(&mut cluster.members).await;
+    lose_disks(&cluster.members[..1]);
+    for dir in [&store, &log, &cluster.members[1].data_dir] {
+        remove_present_data(dir);
+    }
+    restart(&mut cluster.members).await;
+    refuses(&cluster.members[0], "--yes", "on the machine of n1").await;
     let old = cluster.members[1].data_dir.join("set-aside-1");
+    let question = format!("Recover revision 2 from {}?", old.display());
     recovers(
         &cluster.members[1],
-        &format!("--from {} --force --dry-run", old.display()),
-        &["Recover revision 2"],
+        "--yes",
+        &["has set revision 2 aside", &question],
     )
     .await;
+    all_have(&cluster, "only here").await;
 }
 
 #[tokio::test]
@@ -374,4 +420,29 @@ async fn disk_that_is_mounted_after_the_recovery_is_set_aside() {
     restart(&mut cluster.members[1..]).await;
     all_have(&cluster, "second").await;
     assert!(cluster.members.iter().all(has_set_aside));
+}
+
+#[tokio::test]
+async fn disks_from_before_a_recovery_are_led_to_the_backup_of_the_successor() {
+    let mut cluster = running(1, Formation::InitialCluster).await;
+    recovers(&cluster.members[0], "--at 2 --yes", &["Recovered revision 2"]).await;
+    put(&cluster, 0, "second").await;
+
+    let from = format!("--from {}", backup(&cluster).display());
+    let member = &mut cluster.members[0];
+    member.kill().await;
+    let old_disk = cluster.dir.path().join("old");
+    std::fs::rename(member.data_dir.join("set-aside-1"), &old_disk).unwrap();
+    member.data_dir = old_disk;
+    member.start();
+    has(member, "first").await;
+
+    refuses(member, "--yes", &format!("`kvorum recover {from}`")).await;
+    recovers(
+        member,
+        &format!("{from} --yes"),
+        &["discarded, up to revision 2."],
+    )
+    .await;
+    has(member, "second").await;
 }

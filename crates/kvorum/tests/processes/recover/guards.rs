@@ -3,6 +3,7 @@
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
 
 use super::*;
+use crate::damage::{can_mount, with_mount};
 use crate::sites::{caught_up, fail_over, new_standby};
 
 /// A machine with the settings and the addresses of `original`, but with a disk of its own.
@@ -89,6 +90,36 @@ async fn foreign_source_takeover_notice_and_missing_role_are_refused() {
     )
     .await;
     has(host, "foreign").await;
+}
+
+#[tokio::test]
+async fn member_without_room_prevents_the_recovery_before_any_member_stops() {
+    let mut cluster = members(2, Formation::InitialCluster).await;
+    let cramped = &mut cluster.members[1];
+    if !can_mount(&cramped.data_dir).await {
+        return;
+    }
+    cramped.start_as(with_mount(
+        "-t tmpfs -o size=190m tmpfs",
+        &cramped.data_dir,
+        cramped.command(&[]).as_std(),
+    ));
+    cluster.members[0].start();
+    put(&cluster, 0, "first").await;
+
+    let host = &cluster.members[0];
+    refuses(host, "--at 2 --yes --force", "n1 needs 192")
+        .await
+        .failed(1, &["free up space"]);
+    all_have(&cluster, "first").await;
+    let left = host.data_dir.join("recovery").read_dir().unwrap();
+    let mut names: Vec<_> = left.map(|entry| entry.unwrap().file_name()).collect();
+    names.sort();
+    assert_eq!(
+        names,
+        ["lock", "visit"],
+        "no stage, proposal or agreement is left"
+    );
 }
 
 /// A client port answers the call just as the peer port of version 0.5.0 does.

@@ -52,10 +52,7 @@ async fn another_member_finishes_after_the_host_has_decided_and_died() {
     recovers(
         &cluster.members[1],
         "--at 2 --yes",
-        &[
-            "waits for the recovery of revision 2 by n0",
-            "serves with n1, n2.",
-        ],
+        &["the recovery of revision 2 by n0", "serves with n1, n2."],
     )
     .await;
     has(&cluster.members[2], "first").await;
