@@ -20,6 +20,7 @@ use tonic::{Request, Response, Status};
 use super::evidence::Invitation;
 use super::peer_port::{ANSWER_TIMEOUT, ask_once};
 use super::waiting::volume;
+use crate::clock;
 use crate::directory::notes::REPLACES;
 use crate::ending::StartError;
 use crate::peers::dial::{Calls, unary};
@@ -165,7 +166,7 @@ impl Discovery {
     pub(super) async fn removal(mut self, handle: ReplicaHandle, wanted: Arc<Wanted>, uuid: u128) {
         let mut is_told = false;
         loop {
-            tokio::time::sleep(self.pace.of(RUNNING_PAUSE)).await;
+            clock::next_tick(self.pace.of(RUNNING_PAUSE)).await;
             let status = handle.status();
             if status.connected {
                 is_told = false;
