@@ -9,6 +9,7 @@
 #[macro_use(println, eprintln)]
 extern crate kvorum_cli;
 
+mod allocator;
 mod arguments;
 mod cli;
 mod command;
@@ -21,11 +22,6 @@ mod serve;
 use std::process::ExitCode;
 
 use kvorum_cli::failure::Failure;
-
-/// mimalloc, because one thread often frees what another one allocated: log entries (replica and log writer) and memtables
-/// (applier and store). See docs/adr/0006.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     if let Some(code) = kvorum_cli::job::keeper::intercept() {

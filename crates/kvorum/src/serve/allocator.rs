@@ -1,46 +1,53 @@
-//! Makes the allocator return freed memory to the system while the process is close to its memory budget.
+//! Decides when the allocator of a member returns freed memory to the system.
 //!
-//! mimalloc keeps freed memory for a second, because using it again is much cheaper than a page fault. With large values, a
-//! second of freed memory can be a hundred MiB, which a small budget does not have.
+//! Using freed memory again is much cheaper than a page fault, so a member keeps it for some seconds. With large values,
+//! that can be a hundred MiB, which a small budget does not have. Close to its budget, a member returns the memory at once.
 
+use std::fs::File;
+use std::os::unix::fs::FileExt;
 use std::time::Duration;
 
+use crate::allocator;
+
+const PURGE_DELAY_MS: u32 = 10_000;
 /// The resident memory is checked again before it could reach the threshold at this rate, in bytes per ms.
 const GROWTH_BYTES_PER_MS: u64 = 2 << 20;
-const PAUSE_MS: (u64, u64) = (10, 1000);
+const PAUSE_MS_MIN: u64 = 10;
 
-// SAFETY: this is the declaration in `mimalloc.h`. Any thread may call the function at any time.
-#[allow(unsafe_code, reason = "the crate `mimalloc` has no function for this")]
-unsafe extern "C" {
-    safe fn mi_collect(force: bool);
-}
-
-/// Starts a thread that watches the resident memory. It ends on a system that does not report it.
+/// Starts a thread that watches the resident memory. On a system that does not report it, the allocator keeps its own
+/// delay of one second.
 pub fn keep_within(budget: usize) {
-    let threshold = budget as u64 / 4 * 3;
-    let watch = move || {
-        while let Some(resident) = resident_bytes() {
-            if resident > threshold {
-                mi_collect(true);
-            }
-            let pause_ms = threshold.saturating_sub(resident) / GROWTH_BYTES_PER_MS;
-            std::thread::sleep(Duration::from_millis(pause_ms.clamp(PAUSE_MS.0, PAUSE_MS.1)));
-        }
+    let Ok(statm) = File::open("/proc/self/statm") else {
+        return;
     };
-    if let Err(error) = std::thread::Builder::new().name("allocator".into()).spawn(watch) {
+    allocator::set_purge_delay(PURGE_DELAY_MS);
+
+    let threshold = budget as u64 / 4 * 3;
+    let thread = std::thread::Builder::new().name("allocator".into());
+    if let Err(error) = thread.spawn(move || watch(&statm, threshold)) {
         tracing::warn!("cannot watch the resident memory: {error}");
     }
 }
 
-/// `None` if the system has no such file. Any other failure, such as a lack of file descriptors, counts as 0 bytes.
-fn resident_bytes() -> Option<u64> {
-    let sizes = match std::fs::read_to_string("/proc/self/statm") {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return None,
-        read => read.unwrap_or_default(),
-    };
-    let pages = sizes
-        .split(' ')
-        .nth(1)
-        .and_then(|pages| pages.parse::<u64>().ok());
-    Some(pages.unwrap_or(0) * rustix::param::page_size() as u64)
+fn watch(statm: &File, threshold: u64) {
+    loop {
+        let resident = resident_bytes(statm).unwrap_or(0);
+        if resident > threshold {
+            allocator::purge_all();
+        } else {
+            // The allocator has no timer, so an idle member would keep the memory of its last burst.
+            allocator::purge_expired();
+        }
+        let pause_ms = threshold.saturating_sub(resident) / GROWTH_BYTES_PER_MS;
+        let pause_ms = pause_ms.clamp(PAUSE_MS_MIN, PURGE_DELAY_MS.into());
+        std::thread::sleep(Duration::from_millis(pause_ms));
+    }
+}
+
+fn resident_bytes(statm: &File) -> Option<u64> {
+    let mut buffer = [0; 64];
+    let length = statm.read_at(&mut buffer, 0).ok()?;
+    let sizes = str::from_utf8(&buffer[..length]).ok()?;
+    let pages: u64 = sizes.split(' ').nth(1)?.parse().ok()?;
+    Some(pages * rustix::param::page_size() as u64)
 }

@@ -1,0 +1,116 @@
+//! The binary's allocator: mimalloc, as `allocator.c` configures it. This module has all of kvorum's unsafe code.
+//!
+//! mimalloc suits a member because one thread often frees what another one allocated: log entries (replica and log
+//! writer) and memtables (applier and store). See docs/adr/0006.
+
+#![allow(unsafe_code, reason = "the allocator is a C library")]
+
+use std::alloc::{GlobalAlloc, Layout};
+
+/// Every block has at least this alignment. mimalloc's functions for a given alignment are slower, and often take a
+/// block of the next larger size.
+const NATURAL_ALIGNMENT: usize = align_of::<usize>();
+
+// SAFETY: these are the declarations in `mimalloc.h` and `allocator.c`. The safe functions accept any arguments.
+unsafe extern "C" {
+    safe fn mi_malloc(size: usize) -> *mut u8;
+    safe fn mi_malloc_aligned(size: usize, alignment: usize) -> *mut u8;
+    safe fn mi_zalloc(size: usize) -> *mut u8;
+    safe fn mi_zalloc_aligned(size: usize, alignment: usize) -> *mut u8;
+    fn mi_realloc_aligned(block: *mut u8, size: usize, alignment: usize) -> *mut u8;
+    fn mi_free(block: *mut u8);
+    safe fn mi_collect(force: bool);
+    safe fn kvorum_set_purge_delay(delay_ms: u32);
+}
+
+struct Mimalloc;
+
+#[global_allocator]
+static ALLOCATOR: Mimalloc = Mimalloc;
+
+// SAFETY: mimalloc returns null or a block of the requested size and alignment, and any thread may free that block.
+unsafe impl GlobalAlloc for Mimalloc {
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        match layout.align() {
+            ..=NATURAL_ALIGNMENT => mi_malloc(layout.size()),
+            alignment => mi_malloc_aligned(layout.size(), alignment),
+        }
+    }
+
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        match layout.align() {
+            ..=NATURAL_ALIGNMENT => mi_zalloc(layout.size()),
+            alignment => mi_zalloc_aligned(layout.size(), alignment),
+        }
+    }
+
+    unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        // SAFETY: the caller passes a live block of this allocator.
+        unsafe { mi_realloc_aligned(block, size, layout.align()) }
+    }
+
+    unsafe fn dealloc(&self, block: *mut u8, _: Layout) {
+        // SAFETY: the caller passes a live block of this allocator.
+        unsafe { mi_free(block) }
+    }
+}
+
+/// Sets how long freed memory is kept for reuse before it is returned to the system.
+pub fn set_purge_delay(delay_ms: u32) {
+    kvorum_set_purge_delay(delay_ms);
+}
+
+/// Returns freed memory to the system if its delay has passed.
+pub fn purge_expired() {
+    mi_collect(false);
+}
+
+/// Returns freed memory to the system at once.
+pub fn purge_all() {
+    mi_collect(true);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    // SAFETY: this is the declaration in `mimalloc.h`.
+    unsafe extern "C" {
+        safe fn mi_good_size(size: usize) -> usize;
+    }
+
+    #[test]
+    fn large_blocks_do_not_share_a_page() {
+        // In a large page, the block would be rounded up to the size class of 320 KiB.
+        let size = 272 * 1024;
+        assert_eq!(
+            mi_good_size(size),
+            size.next_multiple_of(rustix::param::page_size())
+        );
+    }
+
+    #[test]
+    fn blocks_keep_their_alignment_and_content_when_they_grow() {
+        for alignment in [1, 8, 16, 128, 4096] {
+            for size in [1, 8, 24, 1000, 10_000, 100_000] {
+                let layout = Layout::from_size_align(size, alignment).unwrap();
+                let grown_layout = Layout::from_size_align(3 * size, alignment).unwrap();
+                // SAFETY: no size is zero, and each block is used within its size and freed once.
+                unsafe {
+                    let dirty = ALLOCATOR.alloc(layout);
+                    dirty.write_bytes(0xff, size);
+                    ALLOCATOR.dealloc(dirty, layout);
+
+                    let zeroed = ALLOCATOR.alloc_zeroed(layout);
+                    let grown = ALLOCATOR.realloc(zeroed, layout, grown_layout.size());
+                    assert_eq!(std::slice::from_raw_parts(grown, size), vec![0; size]);
+                    ALLOCATOR.dealloc(grown, grown_layout);
+                    assert_eq!(
+                        [dirty, zeroed, grown].map(|block| block.addr() % alignment),
+                        [0; 3]
+                    );
+                }
+            }
+        }
+    }
+}
