@@ -3,6 +3,7 @@
 //! The HTTP/2 library writes and flushes after each DATA frame of 256 bytes or more. [`Corked`] collects these writes.
 //! [`Corked::drive`] sends them as soon as the connection has nothing more to do. It never waits for more responses.
 
+use std::cell::Cell;
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -21,6 +22,11 @@ const LARGE_BUFFERS_MAX: usize = 64;
 static LARGE_BUFFERS: Semaphore = Semaphore::const_new(LARGE_BUFFERS_MAX);
 /// Maximum size of the buffer that an idle connection keeps, in bytes.
 const IDLE_BYTES_MAX: usize = 4096;
+
+thread_local! {
+    /// An empty large buffer. The connections of a thread use it in turn, so that a flush allocates nothing.
+    static SPARE_BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+}
 
 /// A stream that batches writes: a flush does nothing, and [`Corked::drive`] sends the buffered bytes. Clones share the
 /// stream and are used by a single task.
@@ -90,6 +96,17 @@ impl<S: AsyncWrite + Unpin> Buffered<S> {
         }
     }
 
+    /// Moves the buffered bytes to a large buffer, unless too many connections have one.
+    fn enlarge(&mut self) {
+        self.large = LARGE_BUFFERS.try_acquire().ok();
+        if self.large.is_some() {
+            let mut buffer = SPARE_BUFFER.take();
+            buffer.reserve_exact(BUFFER_BYTES_MAX);
+            buffer.extend_from_slice(&self.buffer);
+            self.buffer = buffer;
+        }
+    }
+
     fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         while self.sent < self.buffer.len() {
             match ready!(Pin::new(&mut self.stream).poll_write(context, &self.buffer[self.sent..]))? {
@@ -105,7 +122,10 @@ impl<S: AsyncWrite + Unpin> Buffered<S> {
     fn poll_flush(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.poll_send(context))?;
         if self.buffer.capacity() > IDLE_BYTES_MAX {
-            (self.buffer, self.large) = (Vec::new(), None);
+            let emptied = std::mem::take(&mut self.buffer);
+            if self.large.take().is_some() {
+                SPARE_BUFFER.set(emptied);
+            }
         }
         Pin::new(&mut self.stream).poll_flush(context)
     }
@@ -137,7 +157,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Corked<S> {
         }
         let wanted = buffered.buffer.len() + slices.iter().map(|slice| slice.len()).sum::<usize>();
         if wanted > IDLE_BYTES_MAX && buffered.large.is_none() {
-            buffered.large = LARGE_BUFFERS.try_acquire().ok();
+            buffered.enlarge();
         }
         let capacity = buffered.capacity();
         let buffer = &mut buffered.buffer;
@@ -188,6 +208,23 @@ mod tests {
             assert_eq!(corked.lock().stream, b"ab");
         };
         corked.drive(pin!(connection)).await;
+    }
+
+    #[tokio::test]
+    async fn connections_share_a_large_buffer_but_not_its_bytes() {
+        for byte in [1, 2] {
+            let sent = [byte; 2 * IDLE_BYTES_MAX];
+            let corked = Corked::new(Vec::new());
+            let connection = async {
+                for frame in sent.chunks(1000) {
+                    corked.clone().write_all(frame).await.unwrap();
+                }
+                assert_eq!(SPARE_BUFFER.take().capacity(), 0);
+            };
+            corked.drive(pin!(connection)).await;
+            assert_eq!(corked.lock().stream, sent);
+        }
+        assert_eq!(SPARE_BUFFER.take().capacity(), BUFFER_BYTES_MAX);
     }
 
     #[tokio::test]
