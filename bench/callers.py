@@ -24,8 +24,7 @@ PATIENCE = 90.0
 
 
 def build_go() -> None:
-    build = ["go", "build", "-C", f"{ROOT}/clients/go", "-trimpath", "-buildvcs=false", "-o", GO_CALLER, "./caller"]
-    subprocess.run(build, check=True, env=os.environ | {"CGO_ENABLED": "0"})
+    subprocess.run([f"{ROOT}/tools/go", "build", "-C", f"{ROOT}/clients/go", "-o", GO_CALLER, "./caller"], check=True)
 
 
 def build_java_and_python() -> None:

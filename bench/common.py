@@ -1,6 +1,7 @@
 """What the measurements share: the kinds of clusters, the machine, and the document with the results."""
 
 import argparse
+import dataclasses
 import functools
 import json
 import os
@@ -136,10 +137,11 @@ def first_line(command: list[str]) -> str:
 def etcd_program(given: str | None) -> str:
     if given:
         return shutil.which(given) or fail(f"--etcd: there is no program {given}")
-    go = shutil.which("go") or fail("building etcd needs Go (https://go.dev/dl); install it, or give --etcd PATH")
+    if not shutil.which("go"):
+        fail("building etcd needs Go (https://go.dev/dl); install it, or give --etcd PATH")
     program = f"{ROOT}/target/tools/bin/etcd-newest"
-    build = [go, "build", "-modfile=newest.mod", "-trimpath", "-buildvcs=false", "-o", program, "./server"]
-    subprocess.run(build, check=True, cwd=f"{ROOT}/tools/etcd-ref", env=os.environ | {"CGO_ENABLED": "0"})
+    build = [f"{ROOT}/tools/go", "build", "-modfile=newest.mod", "-o", program, "./server"]
+    subprocess.run(build, check=True, cwd=f"{ROOT}/tools/etcd-ref")
     return program
 
 
@@ -205,4 +207,4 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def save_json(path: str | None, results: object) -> None:
     if path:
         with open(path, "w") as file:
-            json.dump(results, file, indent=1)
+            json.dump(results, file, indent=1, default=dataclasses.asdict)

@@ -19,10 +19,12 @@ class Objects:
     cluster: Cluster
     program: str
     count: int
+    # The flags with the client's certificate, for a cluster with TLS.
+    identity: str = ""
 
     def run(self, more: str) -> Result:
         sizes = f"--in-flight {WRITERS} --key-space {self.count} --value-size {VALUE_BYTES}"
-        return run_load(self.program, self.cluster, f"kubernetes {sizes} {more}")
+        return run_load(self.program, self.cluster, f"kubernetes {sizes} {self.identity} {more}")
 
     def create(self) -> Result:
         return self.run("")
