@@ -20,7 +20,7 @@ use self::host::Host;
 use self::plan::Plan;
 pub use self::source::Given;
 use self::source::Sources;
-use self::survey::Survey;
+use self::survey::{Earlier, Survey};
 use crate::bootstrap::discovery;
 use crate::bootstrap::restore::Progress;
 use crate::directory::incarnation;
@@ -96,18 +96,34 @@ pub fn run(
 
     let stage = host.create_stage(successor)?;
     let loaded = operator.show(|progress| sources.load(&host.options, snapshot, &stage.dir, progress));
+    if loaded.is_err() && plan.keeps_own_data {
+        // The files of a member change when it has a leader again, and then that is the better explanation.
+        let latest = operator.show(|progress| Survey::take(&host, progress))?;
+        checks::need(&host.options, &latest, request)?;
+    }
     let (staged, source) = loaded?;
     let machine = staged.machine();
-    if let Some(earlier) = survey
-        .recovered_from(machine.digest(), machine.revision())
+    let revision = machine.revision();
+    match survey
+        .recovered_from(machine.digest(), revision)
         .filter(|_| !request.force)
     {
-        operator.tell(&format!(
-            "Cluster {} was already recovered from revision {} of this source, so nothing was changed. To do it again, add --force.",
-            short(earlier),
-            machine.revision()
-        ));
-        return Ok(());
+        Some(Earlier::Working(cluster)) => {
+            operator.tell(&format!(
+                "Cluster {} was already recovered from revision {revision} of this source, so nothing was changed. To do it again, add --force.",
+                short(cluster)
+            ));
+            return Ok(());
+        }
+        Some(Earlier::Leaderless(cluster)) => {
+            return Err(format!(
+                "cluster {} was already recovered from revision {revision} of this source, but has no leader now; start its members and \
+                 wait; if it has lost its quorum, run the command without --at and --from; to discard its later writes, add --force",
+                short(cluster)
+            ));
+        }
+        Some(Earlier::Unfinished) => plan.protect_later_writes(&survey),
+        None => {}
     }
     checks::room(&survey, &stage.dir)?;
     checks::kinship(&host, &survey, request, &sources, &staged, &mut plan)?;
@@ -117,8 +133,7 @@ pub fn run(
 
     plan.lines.iter().for_each(|line| operator.tell(line));
     let question = format!(
-        "Recover revision {} from {source}? {}",
-        machine.revision(),
+        "Recover revision {revision} from {source}? {}",
         survey.consequence()
     );
     if !operator.confirm(question.trim_end(), plan.has_doubts)? {
@@ -134,7 +149,7 @@ pub fn run(
         .chain([machine.applied().0]);
     plan.recovery.origin = Origin {
         digest: machine.digest(),
-        revision: machine.revision(),
+        revision,
         // No cluster holds an election in each millisecond, so the Unix time is also above the terms of silent members.
         term: terms.fold(now_ms(), u64::max) + 1,
         size: survey.size,

@@ -74,6 +74,12 @@ impl Plan {
         Ok(plan)
     }
 
+    /// Makes the members object if they get a leader or newer data, even with `--at` or `--from`. A repeated command needs that,
+    /// because the first one may still finish, and its successor then acknowledges writes.
+    pub(super) fn protect_later_writes(&mut self, survey: &Survey) {
+        self.recovery.newest = survey.reports.iter().map(|report| report.standing.last).max();
+    }
+
     pub(super) fn warn(&mut self, warning: &str) {
         self.lines.push(format!("warning: {warning}"));
     }

@@ -33,6 +33,15 @@ pub(super) struct Silence {
     pub(super) is_listening: bool,
 }
 
+/// The state of an earlier recovery from the same source.
+pub(super) enum Earlier {
+    Working(Uuid),
+    /// A member has the data of this successor, which may include new writes.
+    Leaderless(Uuid),
+    /// No member that answers has its data.
+    Unfinished,
+}
+
 impl Survey {
     pub(super) fn take(host: &Host, progress: Progress<'_>) -> Result<Survey, String> {
         let options = &host.options;
@@ -202,13 +211,28 @@ impl Survey {
         datasets.max_by_key(|(_, dataset)| self.rank(dataset))
     }
 
-    /// The working cluster, if it began with this state.
-    pub(super) fn recovered_from(&self, digest: u128, revision: i64) -> Option<Uuid> {
-        let working = self.reports.iter().filter(|report| report.standing.has_leader);
-        let mut decisions = working.filter_map(|report| report.standing.record.decided.as_ref());
-        let same =
-            decisions.find(|decided| decided.origin.digest == digest && decided.origin.revision == revision);
-        same.map(|decided| decided.successor)
+    /// What has become of the last recovery, if it began with this state.
+    pub(super) fn recovered_from(&self, digest: u128, revision: i64) -> Option<Earlier> {
+        let records = self.reports.iter().map(|report| &report.standing.record);
+        let successors: Vec<Uuid> = records
+            .flat_map(|record| record.decided.iter().chain(&record.agreed))
+            .filter(|earlier| earlier.origin.digest == digest && earlier.origin.revision == revision)
+            .map(|earlier| earlier.successor)
+            .filter(|successor| !self.is_replaced(*successor))
+            .collect();
+        let among = |is_witness: fn(&Report) -> bool| {
+            let witnesses = self.reports.iter().filter(|report| is_witness(report));
+            witnesses
+                .filter_map(|report| report.standing.cluster)
+                .find(|cluster| successors.contains(cluster))
+        };
+        if let Some(cluster) = among(|report| report.standing.has_leader) {
+            Some(Earlier::Working(cluster))
+        } else if let Some(cluster) = among(|report| report.data.replica().is_some()) {
+            Some(Earlier::Leaderless(cluster))
+        } else {
+            (!successors.is_empty() && !self.has_leader()).then_some(Earlier::Unfinished)
+        }
     }
 
     /// The ID that clients know the cluster by. If no member has it, the settings give the one of their bootstrap.

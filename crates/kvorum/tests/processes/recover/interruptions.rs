@@ -107,3 +107,24 @@ async fn command_withdraws_if_the_old_cluster_regains_a_leader() {
     has(&cluster.members[0], "second").await;
     assert!(!cluster.members.iter().any(has_set_aside));
 }
+
+#[tokio::test]
+async fn repeated_command_keeps_the_writes_of_a_recovery_that_finishes_meanwhile() {
+    let mut cluster = running(3, Formation::InitialCluster).await;
+    cluster.members[0].kill().await;
+    recovers(&cluster.members[0], "--at 2 --yes", &["n0 is stopped. Start it"]).await;
+
+    let terminal = asking(&cluster.members[1], "--at 2").await;
+    cluster.members[0].start();
+    cluster.members[1].client().put("key", "second").await.unwrap();
+    let (code, screen) = terminal.answer("y").await;
+    assert!(
+        code == Some(1) && screen.contains("has a leader again"),
+        "{screen}"
+    );
+    all_have(&cluster, "second").await;
+
+    kill(&mut cluster.members).await;
+    restart(&mut cluster.members[1..2]).await;
+    refuses(&cluster.members[0], "--at 2 --yes", "already recovered").await;
+}
