@@ -52,10 +52,11 @@ async fn execute(args: DoctorArgs) -> Result<(), Failure> {
         is_auth_enabled,
         viewers,
         members,
+        waiting,
         mut findings,
     } = listed::examine(&args.client).await?;
     if !has_checkup {
-        print(&args.client, None, &[], &findings, 0)?;
+        print(&args.client, None, &[], &[], &findings, 0)?;
         return Err(Failure::new(
             Code::Unavailable,
             "no member could check the cluster",
@@ -66,7 +67,14 @@ async fn execute(args: DoctorArgs) -> Result<(), Failure> {
     findings.extend(crate::expiry::finding(&(&args.client.tls).into(), &members));
     let all = findings.len();
     findings.retain(|finding| !args.ignore.contains(&finding.code));
-    print(&args.client, viewer, &members, &findings, all - findings.len())?;
+    print(
+        &args.client,
+        viewer,
+        &members,
+        &waiting,
+        &findings,
+        all - findings.len(),
+    )?;
     if is_auth_enabled
         && !findings.is_empty()
         && args.client.user.is_none()
@@ -130,6 +138,7 @@ fn print(
     args: &ClientArgs,
     viewer: Option<String>,
     members: &[MemberReport],
+    waiting: &[String],
     findings: &[Finding],
     ignored: usize,
 ) -> Result<(), Failure> {
@@ -147,7 +156,7 @@ fn print(
         return out.end();
     }
     if !members.is_empty() {
-        out.line(table(members).as_bytes())?;
+        out.line(table(members, waiting).as_bytes())?;
     }
     if let Some(viewer) = viewer {
         writeln!(out, "This is the view of {viewer}.\n")?;
@@ -249,7 +258,7 @@ fn state(report: &MemberReport) -> &'static str {
     }
 }
 
-fn table(members: &[MemberReport]) -> String {
+fn table(members: &[MemberReport], waiting: &[String]) -> String {
     let unless_zero =
         |amount, text: fn(u64) -> String| if amount == 0 { "-".to_owned() } else { text(amount) };
     let time = |us| unless_zero(us, |us| format!("{:.1}ms", us as f64 / 1000.0));
@@ -265,7 +274,9 @@ fn table(members: &[MemberReport]) -> String {
     ];
     let mut rows = vec![head.map(String::from).to_vec()];
     for report in members {
-        let mut row = vec![name(report), state(report).to_owned()];
+        let is_waiting = report.status.is_none() && waiting.contains(&name(report));
+        let role = if is_waiting { "waiting" } else { state(report) };
+        let mut row = vec![name(report), role.to_owned()];
         if let Some(status) = &report.status {
             row.extend([
                 time(report.round_trip_us),

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use kvorum_cli::advice;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
 use kvorum_cli::units::format_duration;
+use kvorum_cli::{advice, member_settings};
 use kvorum_client::proto::v1::UpgradeResponse;
 use kvorum_client::{Client, Code, Error};
 use serde_json::json;
@@ -69,6 +69,10 @@ pub fn run(UpgradeArgs { action }: UpgradeArgs) -> Result<(), Failure> {
             }))?;
         } else {
             out.line(advice::text(&describe(&upgrade)).as_bytes())?;
+            let has_advice = upgrade.target_level > upgrade.feature_level;
+            if has_advice && action.client().user.is_none() && member_settings::supplies_certificate() {
+                out.line(b"If authentication is enabled, add --user root: the member's certificate grants no role.")?;
+            }
         }
         out.end()
     })
@@ -144,9 +148,7 @@ fn describe(upgrade: &UpgradeResponse) -> String {
     let older = older.map(name).collect::<Vec<_>>().join(", ");
     let waits = match older.is_empty() {
         true => String::new(),
-        false => format!(
-            "It waits for the new version on {older}.\nIf `kvorum status` reports another history, replace that member instead.\n"
-        ),
+        false => format!("It waits for the new version on {older}.\n"),
     };
     let next = match upgrade.finishes_in_ms {
         _ if upgrade.held => "It is held: only `kvorum upgrade finish` finishes it.".to_owned(),

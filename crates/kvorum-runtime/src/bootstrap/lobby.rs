@@ -53,6 +53,8 @@ struct Desk {
 #[derive(Default)]
 struct State {
     standing: Standing,
+    /// Whether the member waits only for a permission.
+    lacks_permission: bool,
     permitted: Permission,
     /// An operator's `--force` at this member.
     forced_here: Permission,
@@ -156,6 +158,12 @@ impl Lobby<'_> {
         standing.has_set_aside = has_set_aside;
     }
 
+    /// Like [`Self::wait_for`], for a reason that advises `kvorum cluster found`. That command does not get this advice.
+    pub(super) fn wait_for_permission(&mut self, why: &str) {
+        self.wait_for(why);
+        self.desk.state().lacks_permission = true;
+    }
+
     /// Tells clients, peers, the log and the supervisor why the member waits.
     pub(super) fn wait_for(&mut self, why: &str) {
         let text = format!("{} is waiting: {why}", self.desk.name);
@@ -163,6 +171,7 @@ impl Lobby<'_> {
             self.unlogged_since = Some(Instant::now());
         }
         self.desk.peer_port.explain(&text);
+        self.desk.state().lacks_permission = false;
         let has_lasted = self
             .unlogged_since
             .is_some_and(|since| since.elapsed() > self.lasting);
@@ -210,7 +219,10 @@ impl Desk {
             state.forced_here.renew();
         }
         FoundResponse {
-            waits_for: self.peer_port.why_for_clients(),
+            waits_for: match state.lacks_permission {
+                true => format!("{} has the permission to bootstrap", self.name),
+                false => self.peer_port.why_for_clients(),
+            },
         }
     }
 

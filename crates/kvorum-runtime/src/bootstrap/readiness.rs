@@ -41,7 +41,7 @@ pub(super) fn wait(
         .block_on(member.look_for_rivals(others, context.stopped))?;
     if let Some(wanted) = &member.wanted {
         hold(member, context, pending(), || {
-            not_formed(wanted, &handle.status())
+            not_formed(&options.name, wanted, &handle.status())
         })?;
     }
 

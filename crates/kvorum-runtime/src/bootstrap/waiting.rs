@@ -13,7 +13,8 @@ pub(super) mod volume;
 
 use std::time::{Duration, Instant};
 
-use kvorum_node::discovery::{self, Holding};
+use kvorum_node::discovery::Holding;
+use kvorum_node::discovery::Obstacle::{AllLost, NoPermission, OtherCluster};
 use kvorum_node::history::History;
 use kvorum_options::MemberOptions;
 use kvorum_wal::RealDisk;
@@ -323,7 +324,7 @@ impl<'a, 'c> Waiting<'a, 'c> {
             }
             Obstacle::Grace => return self.context.pause(GRACE_PAUSE).map(|()| Round::Repeat),
             Obstacle::Discovery(obstacle) => {
-                if matches!(obstacle, discovery::Obstacle::OtherCluster(_)) {
+                if matches!(obstacle, OtherCluster(_)) {
                     volume.note_other(true)?;
                 }
                 // The next answers, and the next advice, name the revision.
@@ -332,9 +333,14 @@ impl<'a, 'c> Waiting<'a, 'c> {
             _ => {}
         }
         let why = advice::advice(obstacle, &self.evidence, volume, self.discovery.as_ref());
-        match self.evidence.may_wait {
-            true => self.wait(&why, volume),
-            false => Err(StartError::Other(why)),
+        match obstacle {
+            Obstacle::Discovery(NoPermission | AllLost) => {
+                self.context.lobby.wait_for_permission(&why);
+                self.context.pause(volume.options.pace().of(PAUSE))?;
+                Ok(Round::Repeat)
+            }
+            _ if self.evidence.may_wait => self.wait(&why, volume),
+            _ => Err(StartError::Other(why)),
         }
     }
 

@@ -74,6 +74,15 @@ async fn emptied_majority_waits_until_the_survivor_is_wiped_too() {
             200
         );
     }
+    eventually("doctor advises the recovery", PATIENCE, async || {
+        let doctor = try_run(&["doctor", "--endpoints", &cluster.members[0].client]).await;
+        let parts = ["n2    waiting", "Run:     kvorum recover"];
+        parts
+            .iter()
+            .all(|part| doctor.stdout.contains(part))
+            .then_some(())
+    })
+    .await;
 
     lose_disk(&mut cluster.members[0]).await;
     cluster.members[0].start();
@@ -89,9 +98,7 @@ async fn only_force_bootstraps_beside_data_that_was_set_aside() {
     }
     for member in &mut cluster.members {
         member.start();
-        member
-            .waits_with(&["set-aside-old", "cluster found --force"])
-            .await;
+        member.waits_with(&["set-aside-old", "--force"]).await;
     }
     let first = &cluster.members[0].client;
     let unforced = try_run(&["cluster", "found", "--wait=1s", "--endpoints", first]).await;

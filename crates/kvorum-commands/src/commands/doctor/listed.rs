@@ -6,6 +6,7 @@ use kvorum_cli::advice;
 use kvorum_cli::failure::{Failure, user_message};
 use kvorum_client::proto::current::finding::Severity;
 use kvorum_client::proto::current::{CheckupResponse, Finding, MemberReport};
+use kvorum_client::proto::v1::Suffrage;
 use kvorum_client::{Client, Error};
 
 use super::{PROBE_TIMEOUT, is_refused, name, no_answer, view};
@@ -25,6 +26,8 @@ pub(super) struct Examination {
     /// The members whose views these are, one for each site.
     pub(super) viewers: Vec<String>,
     pub(super) members: Vec<MemberReport>,
+    /// The names of the members that run, but wait for their cluster.
+    pub(super) waiting: Vec<String>,
     pub(super) findings: Vec<Finding>,
 }
 
@@ -72,6 +75,7 @@ pub(super) async fn examine(args: &ClientArgs) -> Result<Examination, Failure> {
         all.is_auth_enabled |= one.is_auth_enabled;
         all.viewers.extend(one.viewers);
         all.members.extend(one.members);
+        all.waiting.extend(one.waiting);
         all.findings
             .extend(one.findings.into_iter().map(|finding| at_site(finding, site)));
     }
@@ -98,7 +102,8 @@ async fn examine_cluster(args: &ClientArgs, client: &Client) -> Result<Examinati
         Err(error) => return Err(error.into()),
     };
 
-    add_own_reasons(args, &mut checkup).await?;
+    let waiting = add_own_reasons(args, &mut checkup).await?;
+    advise_recovery(&mut checkup, &waiting);
 
     let has_answered = |report: &&MemberReport| {
         report
@@ -112,12 +117,14 @@ async fn examine_cluster(args: &ClientArgs, client: &Client) -> Result<Examinati
         is_auth_enabled: checkup.is_auth_enabled,
         viewers,
         members: checkup.members,
+        waiting,
         findings: checkup.findings,
     })
 }
 
 /// A member that waits, as with a damaged log or during a recovery, looks down to its peers. Its client port gives the reason.
-async fn add_own_reasons(args: &ClientArgs, checkup: &mut CheckupResponse) -> Result<(), Failure> {
+/// Returns the names of such members.
+async fn add_own_reasons(args: &ClientArgs, checkup: &mut CheckupResponse) -> Result<Vec<String>, Failure> {
     let identity = args.identity()?;
     let members = &checkup.members;
     let down = checkup
@@ -138,10 +145,30 @@ async fn add_own_reasons(args: &ClientArgs, checkup: &mut CheckupResponse) -> Re
         finding.problem = format!("{} runs, but takes no part in the cluster.", member.name);
         finding.cause = user_message(&refusal.to_string()).to_owned();
         finding.advice = "Do what its message says, or read its log.".to_owned();
-        Some(())
+        Some(member.name.clone())
     });
-    futures_util::future::join_all(asked).await;
-    Ok(())
+    let waiting = futures_util::future::join_all(asked).await;
+    Ok(waiting.into_iter().flatten().collect())
+}
+
+/// If so many voters wait that the others are no quorum, starting members cannot help.
+fn advise_recovery(checkup: &mut CheckupResponse, waiting: &[String]) {
+    let members = checkup.members.iter().flat_map(|report| &report.member);
+    let voters = members.filter(|member| member.suffrage() == Suffrage::Voter);
+    let lost = voters
+        .clone()
+        .filter(|voter| waiting.contains(&voter.name))
+        .count();
+    let no_leader = checkup
+        .findings
+        .iter_mut()
+        .find(|finding| finding.code == "no-leader");
+    if let Some(finding) = no_leader
+        && lost > 0
+        && 2 * lost >= voters.count()
+    {
+        finding.command = "kvorum recover".to_owned();
+    }
 }
 
 /// The failed endpoints that no responding cluster advertises. A whole site may be down, which no checkup would show.

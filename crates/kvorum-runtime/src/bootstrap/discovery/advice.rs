@@ -140,14 +140,17 @@ pub(in crate::bootstrap) fn advice(
 }
 
 /// Why a started member does not serve clients yet, if so.
-pub(in crate::bootstrap) fn not_formed(wanted: &Wanted, status: &NodeStatus) -> Option<String> {
+pub(in crate::bootstrap) fn not_formed(own: &str, wanted: &Wanted, status: &NodeStatus) -> Option<String> {
     if discovery::is_formed(wanted, status) {
         return None;
     }
+    // A founder votes before the cluster has a record of its name.
+    let mut missing = wanted.awaited(&status.cluster, &status.configuration);
+    missing.retain(|name| name != own);
     Some(match status.configuration.voters.contains(&status.id) {
         true => format!(
             "the new cluster serves when all members have joined; missing: {}",
-            wanted.awaited(&status.cluster, &status.configuration).join(", ")
+            missing.join(", ")
         ),
         false if !status.connected => {
             "this member needs a leader to get the data of the cluster, and has none".to_owned()

@@ -12,8 +12,8 @@ use crate::bootstrap::origin::{Obstacle, Refusal};
 use crate::directory::{aside, refuse_any_content};
 use crate::ending::StartError;
 
-const RECOVER_OR_FORCE: &str = "start the members that have its data, or restore it with `kvorum recover`; for a new, empty cluster, \
-                                run `kvorum cluster found --force`";
+const RECOVER_OR_FORCE: &str = "start the members that have its data, or restore it with `kvorum recover`; to begin without that \
+                                data, see --force in `kvorum cluster found --help`";
 
 pub(super) fn advice(
     obstacle: &Obstacle,
@@ -59,8 +59,8 @@ pub(super) fn advice(
              `kvorum recover` again"
         ),
         Obstacle::DamagedLog => {
-            "while it waits, this member joins after its replacement without a restart; if the cluster has no quorum, \
-             `kvorum recover` restores it in place; stop this member before `kvorum restore` reads its directory"
+            "if the cluster has no quorum, `kvorum recover` restores it in place; stop this member before \
+             `kvorum restore` reads its directory"
                 .to_owned()
         }
         Obstacle::Objection(why) => why.clone(),
