@@ -167,13 +167,17 @@ impl Bucket {
             ..Default::default()
         };
         self.pages(folder, options, &mut |page| {
+            // A listing of one page is no long step, however often it is repeated.
+            let is_long = !found.is_empty();
             for object in page.objects {
                 if let Some(name) = object.location.as_ref().strip_prefix(prefix.as_ref()) {
                     found.push((name.trim_start_matches('/').to_owned(), object.size));
                 }
             }
-            self.requests
-                .report(&format!("listing the backup: {} objects", found.len()));
+            if is_long {
+                self.requests
+                    .report(&format!("listing the backup: {} objects", found.len()));
+            }
         })?;
         Ok(found)
     }

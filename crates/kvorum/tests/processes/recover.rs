@@ -428,6 +428,8 @@ async fn disks_from_before_a_recovery_are_led_to_the_backup_of_the_successor() {
     recovers(&cluster.members[0], "--at 2 --yes", &["Recovered revision 2"]).await;
     put(&cluster, 0, "second").await;
 
+    refuses(&cluster.members[0], "--at 99 --yes", "after a recovery, it has").await;
+
     let from = format!("--from {}", backup(&cluster).display());
     let member = &mut cluster.members[0];
     member.kill().await;

@@ -66,14 +66,23 @@ impl Backup {
         let mut catalog = archive.catalog_to_restore()?;
         let mut newest = catalog.newest();
         let mut found = Backup::in_catalog(archive, &catalog, at);
+        let mut later_spans = Vec::new();
         for earlier in archive.earlier() {
             if found.is_ok() || !begins_after(&catalog, at) {
                 break;
             }
+            later_spans.splice(
+                ..0,
+                catalog
+                    .spans()
+                    .iter()
+                    .map(|span| format!("; after a recovery, it has {span}")),
+            );
             catalog = earlier.catalog_to_restore()?;
             newest = newest.or(catalog.newest());
             if !catalog.spans().is_empty() {
-                found = Backup::in_catalog(&earlier, &catalog, at);
+                found = Backup::in_catalog(&earlier, &catalog, at)
+                    .map_err(|error| error.kind().because(format!("{error}{}", later_spans.concat())));
             }
         }
 
