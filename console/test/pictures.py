@@ -7,7 +7,7 @@ from page import Page
 from store import served
 
 IMAGES = Path(__file__).parents[2] / "docs/images"
-# The charts show five minutes, which should not include the loading of the sample.
+# The charts show five minutes, which should not include the start of the demo or of the browser.
 WARM_UP_SECONDS = 340
 
 
@@ -21,12 +21,12 @@ def save(page: Page, name: str, width: int, height: int) -> None:
 
 def main() -> None:
     with served("demo", "--sample", "--no-prompt") as url:
-        print(f"running the demo for {WARM_UP_SECONDS} s to fill the charts", flush=True)
-        time.sleep(WARM_UP_SECONDS)
         page = Page()
         try:
             page.devtools("Emulation.setScrollbarsHidden", hidden=True)
             page.devtools("Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": "light"}])
+            print(f"running the demo for {WARM_UP_SECONDS} s to fill the charts", flush=True)
+            time.sleep(WARM_UP_SECONDS)
             page.open(url, interval=1000)
             page.is_healthy()
             page.click("5 min")
