@@ -495,7 +495,7 @@ impl Node {
         self.measure_lags(context);
         self.refresh_pins();
         if self.is_log_blocked() {
-            self.raft.purge_for_space();
+            self.with_raft(context, Raft::purge_for_space);
         }
         self.refresh_reads(context);
         self.refresh_leases(context);
