@@ -28,6 +28,11 @@ impl ApplyReport {
 }
 
 impl Node {
+    /// Makes this replica ask for every wake-up, as if it were always busy. For simulations.
+    pub fn stay_awake(&mut self) {
+        self.stays_awake = true;
+    }
+
     /// Whether nothing has been in progress since the last sweep.
     pub fn is_idle(&self) -> bool {
         self.is_idle
@@ -89,5 +94,6 @@ impl Node {
             && !self.membership.ends
             && !self.pacing.has_lag()
             && !self.space_exhausted
+            && !self.stays_awake
     }
 }

@@ -133,6 +133,7 @@ pub struct Node {
     pub(crate) next_sweep: Micros,
     pub(crate) swept_at: Micros,
     pub(crate) is_idle: bool,
+    pub(crate) stays_awake: bool,
     /// Reused between steps.
     core_effects: Vec<kvorum_raft::Effect>,
     /// The core's effects are being carried on, and these follow.
@@ -210,6 +211,7 @@ impl Node {
             next_sweep: 0,
             swept_at: 0,
             is_idle: false,
+            stays_awake: false,
             core_effects: Vec::new(),
             carries: false,
             later_effects: Vec::new(),

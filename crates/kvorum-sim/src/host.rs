@@ -379,6 +379,10 @@ impl Host {
         };
         replica.node.run_as_level(feature_level);
         replica.node.shorten_upgrade_wait(UPGRADE_WAIT);
+        // The worlds that show a planted bug take long to find, so they must not change with the rules for sleeping.
+        if env.bug.is_some() || env.disks.is_some_and(|disks| disks.bug.is_some()) {
+            replica.node.stay_awake();
+        }
         if replica.node.raft().latest_configuration().is_joint() {
             env.reach(Mark::JointRestarted);
         }

@@ -106,15 +106,10 @@ fn b_forty_worlds_heal_and_every_mark_is_reached() {
 fn likely_world(bug: Bug) -> u64 {
     match bug {
         Bug::UnknownReportedAsNotApplied | Bug::ForwardCalledUnsent => 2,
-        Bug::RestartedEmpty
-        | Bug::InstallRecordLost
-        | Bug::FirstAddressKept
-        | Bug::MembersNotTold
-        | Bug::LearnerForgotten => 3,
-        Bug::CommitMarkTooHigh => 4,
-        Bug::OneAnswerEnds => 7,
+        Bug::InstallRecordLost | Bug::FirstAddressKept | Bug::MembersNotTold | Bug::LearnerForgotten => 3,
+        Bug::RestartedEmpty | Bug::CommitMarkTooHigh => 4,
         Bug::Silent => 9,
-        Bug::CopyTaken => 11,
+        Bug::OneAnswerEnds | Bug::CopyTaken => 11,
         Bug::FullDiskNotTold => 13,
         _ => 1,
     }
