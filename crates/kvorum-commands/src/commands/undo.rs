@@ -76,7 +76,7 @@ pub struct UndoArgs {
     /// Do not ask. Without it, nothing is written unless input and output are terminals
     #[arg(short, long)]
     yes: bool,
-    /// Overwrite the conflicts, too. With --namespace, restore objects that were deleted again after an undo
+    /// Overwrite the conflicts, too. With --namespace, also restore objects that were deleted again after an undo, or whose owner is not found
     #[arg(long)]
     force: bool,
     /// Also delete and overwrite keys that have a live lease now. Holders of locks among them lose their locks

@@ -54,7 +54,7 @@ pub(super) async fn undo_namespace(
     drop(lives);
 
     let present = read_present(client, &plan).await?;
-    obstacles::check(&mut plan, &present);
+    obstacles::check(&mut plan, &present, args.force);
     let warning = order::warning(&plan);
     plan.warnings.extend(warning);
     let mut report = Report::begin(args, &plan)?;
@@ -87,7 +87,7 @@ pub(super) async fn undo_namespace(
     // The user may have thought for a long time, and no transaction can check whether an address is free.
     if !args.yes {
         let present = read_present(client, &plan).await?;
-        obstacles::check(&mut plan, &present);
+        obstacles::check(&mut plan, &present, args.force);
         report.print_new_warnings(&plan)?;
     }
     restore(client, args, plan, report).await
@@ -103,6 +103,7 @@ async fn restore(
     let mut writer = NamespaceWriter::new(client, &plan);
     let work = async {
         writer.write(&order::waves(&plan)).await?;
+        writer::read_active(client, &plan.namespace).await?;
         read_present(client, &plan).await
     };
     let outcome = tokio::select! {

@@ -5,6 +5,8 @@
 
 use bytes::Bytes;
 
+use super::object::OwnerReference;
+
 pub const NAMESPACES: &str = "namespaces";
 pub const SERVICES: &str = "services/specs";
 pub const ENDPOINTS: &str = "services/endpoints";
@@ -100,6 +102,37 @@ impl Namespace {
 
     pub fn definition_key(&self, name: &str) -> Bytes {
         self.key_of("apiextensions.k8s.io/customresourcedefinitions", name)
+    }
+
+    /// The keys that an owner may have. A reference names neither the resource nor its scope, so this tries the regular plurals.
+    pub fn owner_keys(&self, owner: &OwnerReference) -> Vec<Bytes> {
+        let kind = owner.kind.to_lowercase();
+        let mut resources = match (owner.api_version.as_str(), kind.as_str()) {
+            ("v1", "node") => vec!["minions".to_owned()],
+            ("v1", "service") => vec![SERVICES.to_owned()],
+            ("v1", "endpoints") => vec![ENDPOINTS.to_owned()],
+            ("v1", "replicationcontroller") => vec!["controllers".to_owned()],
+            _ => vec![kind.clone(), format!("{kind}s"), format!("{kind}es")],
+        };
+        resources.extend(kind.strip_suffix('y').map(|stem| format!("{stem}ies")));
+        if let Some((group, _)) = owner.api_version.split_once('/') {
+            let custom: Vec<String> = resources
+                .iter()
+                .map(|plural| format!("{group}/{plural}"))
+                .collect();
+            resources.extend(custom);
+        }
+
+        let namespaced = format!("{}/{}", self.name, owner.name);
+        resources
+            .iter()
+            .flat_map(|resource| {
+                [
+                    self.key_of(resource, &owner.name),
+                    self.key_of(resource, &namespaced),
+                ]
+            })
+            .collect()
     }
 
     /// The prefix of the Services of all namespaces.

@@ -13,8 +13,10 @@ pub struct Metadata {
 }
 
 #[derive(Clone, Default, Deserialize)]
-#[serde(default)]
+#[serde(default, rename_all = "camelCase")]
 pub struct OwnerReference {
+    pub api_version: String,
+    pub kind: String,
     pub uid: String,
     pub name: String,
     pub controller: bool,

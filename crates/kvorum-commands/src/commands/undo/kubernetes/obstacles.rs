@@ -6,7 +6,7 @@ use bytes::Bytes;
 use kvorum_client::proto::mvcc::KeyValue;
 
 use super::keys::{CLAIMS, ENDPOINTS, NAMESPACES, Namespace, SERVICES};
-use super::object::{self, Metadata, addresses, elements, fields};
+use super::object::{self, Metadata, OwnerReference, addresses, elements, fields};
 use super::plan::{Plan, PlannedObject, Verdict};
 
 /// The existing keys among [`keys_to_read`], and the Services of all namespaces.
@@ -23,11 +23,40 @@ pub fn keys_to_read(plan: &Plan) -> BTreeSet<Bytes> {
         );
         keys.extend(volume_of(item).map(|name| plan.namespace.volume_key(&name)));
     }
+    for at in owned_from_outside(plan) {
+        let owners = plan.items[at].owners().iter();
+        keys.extend(owners.flat_map(|owner| plan.namespace.owner_keys(owner)));
+    }
     keys
 }
 
+/// The positions of the objects to restore that have owners, but none in the plan. A tenant may own a namespace, for example.
+fn owned_from_outside(plan: &Plan) -> Vec<usize> {
+    let uids: BTreeSet<&str> = plan.items.iter().filter_map(PlannedObject::uid).collect();
+    let opaque: BTreeSet<&Bytes> = plan
+        .items
+        .iter()
+        .filter(|item| item.is_opaque())
+        .map(|item| &item.key)
+        .collect();
+    let is_outside = |owner: &OwnerReference| {
+        !uids.contains(owner.uid.as_str())
+            && !plan
+                .namespace
+                .owner_keys(owner)
+                .iter()
+                .any(|key| opaque.contains(key))
+    };
+    let is_selected = |item: &PlannedObject| {
+        item.verdict == Verdict::Restore && !item.owners().is_empty() && item.owners().iter().all(is_outside)
+    };
+    (0..plan.items.len())
+        .filter(|at| is_selected(&plan.items[*at]))
+        .collect()
+}
+
 /// Changes the verdicts of the objects that cannot be restored, and adds the warnings that the plan does not have yet.
-pub fn check(plan: &mut Plan, present: &PresentKeys) {
+pub fn check(plan: &mut Plan, present: &PresentKeys, force: bool) {
     let mut checker = Checker::new(&plan.namespace, present);
     for item in plan
         .items
@@ -35,6 +64,11 @@ pub fn check(plan: &mut Plan, present: &PresentKeys) {
         .filter(|item| item.verdict == Verdict::Restore)
     {
         item.verdict = checker.verdict(item);
+    }
+    if !force {
+        for at in owned_from_outside(plan) {
+            plan.items[at].verdict = checker.outside_owners(&plan.items[at]);
+        }
     }
     let mut warnings = checker.warnings;
     warnings.retain(|warning| !plan.warnings.contains(warning));
@@ -72,6 +106,9 @@ fn is_same_object(item: &PlannedObject, now: &KeyValue) -> bool {
 
 /// The garbage collector would delete an object whose owners are all missing. Endpoints belong to the Service of their name.
 fn leave_out_orphans(items: &mut [PlannedObject]) {
+    let lacks_namespace = items
+        .iter()
+        .any(|item| item.path.resource == NAMESPACES && item.verdict == Verdict::OwnerGone);
     loop {
         let is_missing =
             |item: &&PlannedObject| !matches!(item.verdict, Verdict::Restore | Verdict::AlreadyBack);
@@ -86,6 +123,7 @@ fn leave_out_orphans(items: &mut [PlannedObject]) {
             .filter(|item| item.path.resource == SERVICES);
         let services: BTreeSet<&str> = services.map(|item| item.path.name.as_str()).collect();
         let is_orphan = |item: &PlannedObject| match item.owners() {
+            _ if lacks_namespace => true,
             [] => item.path.resource == ENDPOINTS && services.contains(item.path.name.as_str()),
             owners => owners.iter().all(|owner| uids.contains(owner.uid.as_str())),
         };
@@ -174,6 +212,25 @@ impl<'a> Checker<'a> {
         };
         self.warnings.extend(warning);
         Verdict::Restore
+    }
+
+    /// The garbage collector would delete the object again unless one of its owners exists.
+    fn outside_owners(&mut self, item: &PlannedObject) -> Verdict {
+        for owner in item.owners() {
+            let keys = self.namespace.owner_keys(owner);
+            let mut found = keys.iter().filter_map(|key| self.present.get(key));
+            if found.any(|now| {
+                Metadata::of(&now.value).is_none_or(|now| now.uid == owner.uid && !now.is_marked())
+            }) {
+                return Verdict::Restore;
+            }
+        }
+        for OwnerReference { kind, name, uid, .. } in item.owners() {
+            self.warnings.insert(format!(
+                "the owner {kind} {name} with the UID {uid} is gone or being deleted"
+            ));
+        }
+        Verdict::OwnerGone
     }
 
     /// Without a definition, nobody could see or delete the object. In a version that the definition lacks, it would break lists.

@@ -81,6 +81,7 @@ pub enum Verdict {
     NameTaken,
     Terminating,
     DeletedAgain,
+    OwnerGone,
     DefinitionMissing,
     AddressTaken,
 }
@@ -108,6 +109,7 @@ impl Verdict {
             Verdict::NameTaken => ("name_taken", "whose name a new object has taken"),
             Verdict::Terminating => ("terminating", "still being deleted"),
             Verdict::DeletedAgain => ("deleted_again", "restored and then deleted again"),
+            Verdict::OwnerGone => ("owner_gone", "whose owner is gone"),
             Verdict::DefinitionMissing => ("definition_missing", "whose definition is gone"),
             Verdict::AddressTaken => ("address_taken", "whose address is taken"),
         }
@@ -119,6 +121,9 @@ impl Verdict {
             Verdict::NameTaken => Some("keep each new object, or delete it and run the undo again"),
             Verdict::Terminating => Some("run the undo again when the deletions have finished"),
             Verdict::DeletedAgain => Some("--force restores objects that were deleted again"),
+            Verdict::OwnerGone => Some(
+                "first restore the owner with --exact or an earlier --since, or add --force if it does exist",
+            ),
             Verdict::DefinitionMissing => Some("install the missing definitions, and run the undo again"),
             Verdict::AddressTaken => {
                 Some("create the Service again, or free its address and run the undo again")

@@ -146,13 +146,24 @@ fn of_deleted_namespace(namespace: Namespace, lives: &Lives, began: i64, life: &
             None => planned(&namespace, key, &life.states[0], Verdict::DeletedEarlier),
         }
     };
-    let items = lives
+    let items: Vec<PlannedObject> = lives
         .keys
         .iter()
         .filter_map(|(key, lives)| choose(key, lives))
         .collect();
 
     let mut warnings = Vec::new();
+    // `kubectl delete --filename` may delete some objects just before their namespace.
+    let mut earlier = items
+        .iter()
+        .filter(|item| item.verdict == Verdict::DeletedEarlier);
+    if earlier.any(|item| item.owners().is_empty() && !item.is_derived() && !item.state.is_marked()) {
+        warnings.push(format!(
+            "if the deletions before the namespace's were a mistake too, undo them afterwards with --since {} --until {}",
+            lives.since,
+            began - 1
+        ));
+    }
     if life.states.iter().any(|state| state.metadata.is_none()) {
         warnings.push(format!(
             "the Namespace object is encrypted, so its first change after --since counts as the deletion; if you did not delete \
@@ -176,7 +187,7 @@ fn of_deleted_namespace(namespace: Namespace, lives: &Lives, began: i64, life: &
 
 fn of_living_namespace(namespace: Namespace, lives: &Lives, now: &KeyValue) -> Plan {
     let mut warnings = Vec::new();
-    if now.create_revision > lives.since {
+    if now.create_revision > lives.since && lives.of(&now.key).len() < 2 {
         warnings.push(format!(
             "the namespace was created at revision {}; if it was deleted before that, give an earlier --since",
             now.create_revision
@@ -220,6 +231,9 @@ fn of_living_namespace(namespace: Namespace, lives: &Lives, now: &KeyValue) -> P
                 moment(began, life)
             ));
         }
+        if item.verdict == Verdict::Restore && !item.is_derived() {
+            warnings.extend(later_deletion_warning(&item, lives));
+        }
         items.push(item);
     }
     if marked_earlier > 0 {
@@ -240,6 +254,19 @@ fn of_living_namespace(namespace: Namespace, lives: &Lives, now: &KeyValue) -> P
         items,
         warnings,
     }
+}
+
+/// Only the user knows which deletion was the mistake if an object was created and deleted once more.
+fn later_deletion_warning(item: &PlannedObject, lives: &Lives) -> Option<String> {
+    let last = lives.of(&item.key).last()?;
+    let began = last.deletion().filter(|began| *began <= lives.until)?;
+    (last.intact_before(began)?.value != item.state.value).then(|| {
+        format!(
+            "{} was deleted more than once, and the plan undoes the first deletion; --since {} undoes the last",
+            escape::key(&item.key),
+            began - 1
+        )
+    })
 }
 
 fn planned(

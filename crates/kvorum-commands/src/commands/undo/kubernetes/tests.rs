@@ -74,8 +74,10 @@ impl FakeStore {
     /// The object's path serves as its UID.
     fn create(&mut self, path: &str, owners: &[&str]) {
         let mut value = object(path, Value::Null);
-        let reference =
-            |owner: &&str| json!({"uid": owner, "name": owner.rsplit('/').next(), "controller": true});
+        let reference = |owner: &&str| {
+            let kind = owner.split('/').next().unwrap().trim_end_matches('s');
+            json!({"uid": owner, "kind": kind, "name": owner.rsplit('/').next(), "controller": true})
+        };
         value["metadata"]["ownerReferences"] = owners.iter().map(reference).collect();
         self.put(path, value);
     }
@@ -136,7 +138,7 @@ impl FakeStore {
     fn try_plan(&self, lives: &Lives, force: bool) -> Result<Plan, String> {
         let plan = selection::select(shop(), lives, self.present.get(&key(SHOP)), force);
         let mut plan = plan.map_err(|failure| failure.to_string())?;
-        obstacles::check(&mut plan, &self.present);
+        obstacles::check(&mut plan, &self.present, force);
         Ok(plan)
     }
 
@@ -240,7 +242,10 @@ fn objects_get_their_last_value_before_the_namespace_was_marked() {
         store.lives(since).of(&key("secrets/shop/login"))[1].states.len(),
         4
     );
-    check_warnings(&plan, &[]);
+    check_warnings(
+        &plan,
+        &[&format!("afterwards with --since {since} --until {before}")],
+    );
 }
 
 #[test]
@@ -344,6 +349,43 @@ fn in_a_living_namespace_dependents_come_back_only_with_their_owner() {
     assert_eq!(names(&plan, Verdict::OutlivedByOwner), ["old"]);
     assert_eq!(value_of(&plan, "login"), "k8s:enc:1");
     check_warnings(&plan, &["login is encrypted"]);
+}
+
+#[test]
+fn object_that_was_deleted_twice_gets_a_warning() {
+    let mut store = FakeStore::with_shop();
+    for uid in ["old", "new"] {
+        store.put("configmaps/shop/settings", object(uid, Value::Null));
+        store.delete("configmaps/shop/settings");
+    }
+    check_warnings(&store.plan(3), &["--since 6 undoes the last"]);
+    assert_eq!(
+        value_of(&store.plan(6), "settings"),
+        object("new", Value::Null).to_string()
+    );
+}
+
+#[test]
+fn nothing_is_restored_while_the_owner_of_the_namespace_is_gone() {
+    let mut store = FakeStore::default();
+    let mut namespace = object(SHOP, Value::Null);
+    namespace["metadata"]["ownerReferences"] =
+        json!([{"apiVersion": "example.com/v1", "kind": "Company", "name": "acme", "uid": "old"}]);
+    store.put(SHOP, namespace);
+    store.create("configmaps/shop/settings", &[]);
+    let since = store.delete_shop();
+    check_warnings(
+        &store.plan(since),
+        &["the owner Company acme with the UID old is gone"],
+    );
+
+    let owner = "example.com/companies/acme";
+    let forced = store.try_plan(&store.lives(since), true).unwrap();
+    assert!(obstacles::keys_to_read(&forced).contains(&key(owner)));
+    for (uid, restored) in [("new", 0), ("old", 2)] {
+        store.put(owner, object(uid, Value::Null));
+        assert_eq!(store.plan(since).to_restore().count(), restored);
+    }
 }
 
 #[test]
