@@ -17,7 +17,7 @@ pub(super) struct Plan {
     pub(super) has_doubts: bool,
     /// Whether the successor takes over the location of the backup.
     pub(super) keeps_backup: bool,
-    /// Whether the source is the present data of the host.
+    /// Whether the source is the newest data of the host, present or set aside.
     pub(super) keeps_own_data: bool,
 }
 

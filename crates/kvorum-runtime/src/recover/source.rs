@@ -95,7 +95,10 @@ impl Sources {
             }
             None => choose_newest(options, survey, newest),
         };
-        plan.keeps_own_data = matches!(choice, Choice::Own);
+        plan.keeps_own_data = matches!(
+            (&choice, &request.from),
+            (Choice::Own, _) | (Choice::Path(_), None)
+        );
         if let Choice::Backup(backup) = &choice {
             backup.notes().iter().for_each(|note| plan.warn(note));
             // One of the notes names both histories.

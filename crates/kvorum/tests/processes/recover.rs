@@ -357,7 +357,7 @@ async fn survivor_and_then_its_set_aside_data_are_the_source_with_log_and_store_
     recovers(
         &cluster.members[1],
         "--yes",
-        &["has set revision 2 aside", &question],
+        &["n1      has set revision", &question],
     )
     .await;
     all_have(&cluster, "only here").await;
