@@ -34,6 +34,10 @@ pub(super) fn wait(
         // This member votes before it has any data, and would answer local reads from an empty store.
         let why = "a recovery is unfinished: this member has not received the recovered data yet; start the other members, or if \
                    none has that data, run `kvorum recover` again";
+        // After a restart the lobby is not open yet, and a failing liveness probe would interrupt the transfer again and again.
+        if let Err(error) = context.open_lobby(options) {
+            tracing::warn!("cannot tell clients why this member waits: {error}");
+        }
         hold(member, context, pending(), || (!member.has_data()).then_some(why))?;
     }
     context
