@@ -1,6 +1,6 @@
 //! `undo` for the objects of Kubernetes, whose controllers react to every key that comes back.
 //!
-//! `--namespace` only creates missing keys, with values that they had before. It never overwrites or deletes a key, so it can be
+//! `--namespace` only creates missing keys, with values that they had before. It never changes a value or deletes a key, so it can be
 //! repeated after any failure. It takes five steps, of which the middle three do no IO:
 //!
 //! 1. [`source`] reads the [`lives`] of the namespace's objects from the history or a backup.

@@ -1,5 +1,7 @@
 //! `undo` for objects of Kubernetes, from the history and from the backup. `tools/operator/run --namespaces` adds real controllers.
 
+use std::collections::BTreeSet;
+
 use kvorum_client::{Client, Op, Txn};
 use serde_json::json;
 
@@ -63,10 +65,11 @@ async fn deleted_namespace_comes_back_in_parts_from_history_and_backup() {
         one.code == Some(0) && one.stdout.contains("Restore 1 key"),
         "{one:?}"
     );
+    // The claim is now as an interrupted undo leaves it: created, but not yet announced.
     let most = undo(&shop, &["--yes"]).await;
     most.failed(1, &["1 object not restored", "install the missing definitions"]);
     assert!(
-        most.stdout.ends_with("Restored 3 objects in 2 transactions.\n"),
+        most.stdout.ends_with("Restored 4 objects in 2 transactions.\n"),
         "{most:?}"
     );
 
@@ -84,8 +87,12 @@ async fn deleted_namespace_comes_back_in_parts_from_history_and_backup() {
 
     let records = records(&client, 0).await;
     assert_eq!(records.len(), keys.len() + 2);
+    let mut revisions = BTreeSet::new();
     for record in records {
         assert_eq!(record.value, object(str::from_utf8(&record.key).unwrap(), false));
-        assert_eq!(record.version, 1);
+        assert!(
+            revisions.insert(record.mod_revision),
+            "a watcher can miss {record:?}"
+        );
     }
 }

@@ -8,6 +8,7 @@ use kvorum_client::proto::mvcc::KeyValue;
 use super::keys::{CLAIMS, ENDPOINTS, NAMESPACES, Namespace, SERVICES};
 use super::object::{self, Metadata, OwnerReference, addresses, elements, fields};
 use super::plan::{Plan, PlannedObject, Verdict};
+use super::writer::is_unannounced;
 
 /// The existing keys among [`keys_to_read`], and the Services of all namespaces.
 pub type PresentKeys = BTreeMap<Bytes, KeyValue>;
@@ -183,6 +184,7 @@ impl<'a> Checker<'a> {
     fn verdict(&mut self, item: &PlannedObject) -> Verdict {
         match self.present.get(&item.key) {
             Some(now) if object::is_marked(&now.value) => return Verdict::Terminating,
+            Some(now) if is_unannounced(item, now) => return Verdict::Restore,
             Some(now) if is_same_object(item, now) => return Verdict::AlreadyBack,
             Some(_) if item.is_derived() => return Verdict::LeftToController,
             Some(_) if item.path.resource == NAMESPACES || item.path.is("serviceaccounts", "default") => {

@@ -2,16 +2,23 @@
 //!
 //! Each put has the condition that its key is missing. Each transaction has the condition that the namespace is as it was just read,
 //! so that no object lands in a namespace that is being deleted again.
+//!
+//! Kubernetes assumes that a revision changes one object. If the API server drops a slow watcher in the middle of a revision, the
+//! watcher resumes after that revision, and never sees the rest. So each object is then *announced*: it is written once more, with
+//! the same value and in a revision of its own.
 
 use std::time::Duration;
 
+use futures_util::{StreamExt, TryStreamExt, stream};
 use kvorum_cli::failure::Failure;
 use kvorum_cli::progress::Steps;
+use kvorum_client::proto::etcd::compare::{CompareTarget, TargetUnion};
 use kvorum_client::proto::etcd::request_op::Request;
+use kvorum_client::proto::etcd::{Compare, PutRequest};
 use kvorum_client::proto::mvcc::KeyValue;
 use kvorum_client::{Client, Condition, Op, Txn};
 
-use super::keys::Namespace;
+use super::keys::{NAMESPACES, Namespace};
 use super::object;
 use super::order::Wave;
 use super::plan::{Plan, PlannedObject};
@@ -22,6 +29,7 @@ use crate::record::revision;
 const WAVE_PAUSE: Duration = Duration::from_secs(2);
 /// How often a transaction is tried while controllers keep changing the Namespace object.
 const ATTEMPTS_MAX: usize = 10;
+const ANNOUNCEMENTS_AT_ONCE: usize = 32;
 
 /// Reads the Namespace object, and fails if it is terminating.
 pub async fn read_active(client: &Client, namespace: &Namespace) -> Result<Option<KeyValue>, Failure> {
@@ -82,8 +90,20 @@ impl<'a> NamespaceWriter<'a> {
                 let second = units.split_off(units.len() / 2);
                 waiting.extend([second, units]);
             }
+            self.announce(wave).await?;
             tokio::time::sleep(WAVE_PAUSE).await;
         }
+        Ok(())
+    }
+
+    async fn announce(&self, wave: &Wave<'_>) -> Result<(), Failure> {
+        let items = wave
+            .iter()
+            .flatten()
+            .filter(|item| item.path.resource != NAMESPACES);
+        let writes = stream::iter(items).map(|item| self.client.commit(announcement(item)));
+        let mut writes = writes.buffered(ANNOUNCEMENTS_AT_ONCE);
+        while writes.try_next().await?.is_some() {}
         Ok(())
     }
 
@@ -123,6 +143,29 @@ impl<'a> NamespaceWriter<'a> {
             "another client keeps changing namespace {name}"
         )))
     }
+}
+
+/// Whether an interrupted undo has created this record, but not announced it. The Namespace object is alone in its resource.
+pub fn is_unannounced(item: &PlannedObject, now: &KeyValue) -> bool {
+    item.path.resource != NAMESPACES && now.version == 1 && now.value == item.state.value
+}
+
+/// Gives a key a new revision and keeps its value, unless a later write has already given it one.
+fn announcement(item: &PlannedObject) -> Txn {
+    let is_new = Compare {
+        key: item.key.clone(),
+        target: CompareTarget::Version.into(),
+        target_union: Some(TargetUnion::Version(1)),
+        ..Compare::default()
+    };
+    let put = PutRequest {
+        key: item.key.clone(),
+        ignore_value: true,
+        ..PutRequest::default()
+    };
+    Txn::new()
+        .when(is_new.into())
+        .then(Request::RequestPut(put).into())
 }
 
 fn create(item: &PlannedObject) -> Txn {
