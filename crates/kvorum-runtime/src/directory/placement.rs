@@ -10,7 +10,7 @@ use kvorum_node::shell::word;
 use kvorum_options::MemberOptions;
 use kvorum_wal::{RealDisk, Wal};
 
-use super::aside::is_aside;
+use super::aside::{self, is_aside};
 
 /// The entries of a data directory that hold a member's data, besides `identity`.
 const DATA: [&str; 3] = ["log", "store", "vote"];
@@ -92,6 +92,12 @@ pub(crate) fn member_below(dir: &Path) -> Option<PathBuf> {
         .find(|entry| !is_aside(entry) && is_member(entry))
 }
 
+/// Whether a member has set its data aside in `dir`, which is therefore the right directory. That member must come back, whatever a
+/// migration, a forced start or an operator has left there.
+fn had_member(dir: &Path) -> bool {
+    !aside::list(dir).is_empty()
+}
+
 /// Refuses to start a new cluster inside a member's directory, or directly above one.
 pub(crate) fn refuse_nested_cluster(dir: &Path) -> Result<(), String> {
     let absolute = std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned());
@@ -99,7 +105,8 @@ pub(crate) fn refuse_nested_cluster(dir: &Path) -> Result<(), String> {
     // A directory such as `/tmp` belongs to no member, whatever was started in it.
     let above = existing.iter().flat_map(|existing| existing.ancestors());
     let around = above.take_while(|dir| !is_shared(dir)).find(|dir| is_member(dir));
-    let (place, member) = match (around, member_below(dir)) {
+    let below = member_below(dir).filter(|_| !had_member(dir));
+    let (place, member) = match (around, below) {
         (Some(around), _) => ("is inside", around.to_owned()),
         (None, Some(below)) => ("holds", below),
         (None, None) => return Ok(()),
@@ -200,6 +207,7 @@ pub(crate) fn refuse_strange_content(options: &MemberOptions, dir: &Path) -> Res
         true => "it".to_owned(),
         false => dir.display().to_string(),
     };
+    let had_member = had_member(&options.data_dir);
     for entry in entries {
         let name = entry.file_name().unwrap_or_default().display();
         // With --log-dir or --store-dir, the data directory alone may be missing.
@@ -222,6 +230,10 @@ pub(crate) fn refuse_strange_content(options: &MemberOptions, dir: &Path) -> Res
                 "{place} holds `{name}`: the data of an etcd; to take it over, start with `kvorum etcd` and etcd's flags, \
                  including --wal-dir if it had one; to copy it, use `kvorum restore`"
             ));
+        }
+        // The other checks only guard against a wrong --data-dir.
+        if had_member {
+            continue;
         }
         if is_member(&entry) {
             return Err(format!(
@@ -312,6 +324,29 @@ mod tests {
         std::fs::write(dir.path().join("notes.txt"), "x").unwrap();
         let refused = refuse_strange_content(&options, dir.path()).unwrap_err();
         assert!(refused.contains("notes.txt"), "{refused}");
+    }
+
+    #[test]
+    fn leftovers_do_not_stop_a_member_that_has_set_its_data_aside() {
+        let accepts = |names: &[&str]| {
+            let (dir, options) = directory(names);
+            refuse_strange_content(&options, dir.path())
+                .and(refuse_nested_cluster(dir.path()))
+                .is_ok()
+        };
+        let aside = "set-aside-1/identity";
+        for leftover in [
+            "source-position",
+            "before-force-7/identity",
+            "etcd-backup/member/snap/db",
+            "notes.txt",
+        ] {
+            assert!(!accepts(&[leftover]), "{leftover}");
+            assert!(accepts(&[leftover, aside]), "{leftover}");
+        }
+        for data in ["store/CURRENT", "member/snap/db"] {
+            assert!(!accepts(&[data, aside]), "{data}");
+        }
     }
 
     #[test]
