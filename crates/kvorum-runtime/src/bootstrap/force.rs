@@ -20,6 +20,7 @@ use crate::bootstrap::context::StartContext;
 use crate::bootstrap::peer_port::Found;
 use crate::bootstrap::restore::survivor::copy;
 use crate::bootstrap::{adoption, site_advice};
+use crate::directory::notes::DUPLICATE;
 use crate::directory::recovery::apply_log;
 use crate::directory::{Directory, is_initialized, others, yielded};
 use crate::ending::{ServeError, StartError};
@@ -146,7 +147,9 @@ fn force(options: &MemberOptions, context: &mut StartContext<'_>) -> Result<Opti
     })?;
     append(&mut directory, write)?;
     // The operator has chosen this history. A note that stays names itself at the start.
-    let _ = std::fs::remove_file(directory.path.join(yielded::FILE));
+    for note in [yielded::FILE, DUPLICATE.0] {
+        let _ = std::fs::remove_file(directory.path.join(note));
+    }
     tracing::warn!(
         "forced a new cluster of one; never start the other members on their old data, because a majority of them would take \
          writes too; if this directory is a copy, disable its original as well, or the old cluster does not yield; \

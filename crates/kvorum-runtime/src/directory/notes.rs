@@ -28,7 +28,7 @@ pub(crate) const USED: Note = Note(".used");
 /// When the member last gave up a damaged log by itself, in Unix seconds. It is about the disk, so it outlasts the data.
 pub(crate) const REJOINED: Note = Note(".rejoined-after-damage");
 /// The incarnation that was started [beside another copy](super::duplicate) of itself.
-pub(super) const DUPLICATE: Note = Note(".duplicate");
+pub(crate) const DUPLICATE: Note = Note(".duplicate");
 /// Only version 0.3 writes this. Beside an identity that has not started, log and store are those of an earlier identity.
 const OBSOLETE: Note = Note(".obsolete");
 /// The member has [yielded](super::yielded) to another history.

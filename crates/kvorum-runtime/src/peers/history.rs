@@ -321,11 +321,15 @@ impl Shared {
     }
 
     /// Stops this member for good if `refusal` shows that it was started beside another process with the same data.
-    pub(super) fn yield_if_duplicate(&self, refusal: &Status) {
+    pub(super) fn yield_if_duplicate(&self, peer: MemberId, refusal: &Status) {
         let own = self.links().own().clone();
         if Ground::against(own.member, refusal) != Ground::Doubled(own.member)
             || !self.links().yields_to_duplicate()
         {
+            return;
+        }
+        // A forced copy has a cluster of its own, but calls its former peers until it has applied their removal.
+        if !self.replica.status().configuration.contains(peer) {
             return;
         }
         let dir = &self.history.data_dir;

@@ -144,7 +144,7 @@ impl Shared {
 
     /// Records a failed attempt to connect to `peer` at `address`.
     pub(crate) fn note_failure(&self, peer: u64, address: &str, status: &Status) {
-        self.yield_if_duplicate(status);
+        self.yield_if_duplicate(peer, status);
         let failure = Failure {
             address: address.to_owned(),
             why: status.message().to_owned(),
