@@ -69,11 +69,11 @@ def check_contents(shop: Shop, expected: dict[str, Json]) -> None:
 class Accident:
     """The deletion of one namespace, while another namespace goes on changing."""
 
-    def __init__(self, cluster: Recoverable, api: ApiServer, name: str, size: int) -> None:
+    def __init__(self, cluster: Recoverable, shop: Shop) -> None:
+        api = shop.api
         self.cluster = cluster
-        self.shop = Shop(api, name)
-        self.shop.fill(size)
-        self.neighbour = Shop(api, f"{name}-neighbour")
+        self.shop = shop
+        self.neighbour = Shop(api, f"{shop.name}-neighbour")
         for each in ("changed", "deleted"):
             self.neighbour.create("configmaps", each)
 
@@ -120,10 +120,17 @@ def play(program: Path, directory: Path) -> None:
         cluster.wait_for_backup(0)
         api = start_control_plane(cluster, directory)
 
+        # All Services are created first. The API server reserves a restored node port only at its next periodic repair,
+        # and could give it to a new Service until then.
+        rounds = itertools.product(SIZES, ("history", "backup"))
+        shops = [(size, source, Shop(api, f"{source}-{size}")) for size, source in rounds]
+        for size, _, shop in shops:
+            shop.fill(size)
+
         accidents: list[Accident] = []
-        for number, (size, source) in enumerate(itertools.product(SIZES, ("history", "backup")), 1):
+        for number, (size, source, shop) in enumerate(shops, 1):
             append(journal, f"step {number}: {source}_{size}")
-            accident = Accident(cluster, api, f"{source}-{size}", size)
+            accident = Accident(cluster, shop)
             append(journal, "the namespace is deleted")
             undone = accident.undo() if source == "history" else accident.undo_from_backup()
             append(journal, undone.output)
