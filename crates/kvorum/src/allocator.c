@@ -9,8 +9,3 @@
 
 /* The path is relative to the directory of mimalloc's headers. */
 #include <../src/static.c>
-
-/* MIMALLOC_PURGE_DELAY in the environment takes precedence. */
-void kvorum_set_purge_delay(uint32_t delay_ms) {
-    mi_option_set_default(mi_option_purge_delay, delay_ms);
-}

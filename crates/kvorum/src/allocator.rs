@@ -11,7 +11,7 @@ use std::alloc::{GlobalAlloc, Layout};
 /// block of the next larger size.
 const NATURAL_ALIGNMENT: usize = align_of::<usize>();
 
-// SAFETY: these are the declarations in `mimalloc.h` and `allocator.c`. The safe functions accept any arguments.
+// SAFETY: these are the declarations in `mimalloc.h`. The safe functions accept any arguments.
 unsafe extern "C" {
     safe fn mi_malloc(size: usize) -> *mut u8;
     safe fn mi_malloc_aligned(size: usize, alignment: usize) -> *mut u8;
@@ -20,7 +20,6 @@ unsafe extern "C" {
     fn mi_realloc_aligned(block: *mut u8, size: usize, alignment: usize) -> *mut u8;
     fn mi_free(block: *mut u8);
     safe fn mi_collect(force: bool);
-    safe fn kvorum_set_purge_delay(delay_ms: u32);
 }
 
 struct Mimalloc;
@@ -53,11 +52,6 @@ unsafe impl GlobalAlloc for Mimalloc {
         // SAFETY: the caller passes a live block of this allocator.
         unsafe { mi_free(block) }
     }
-}
-
-/// Sets how long freed memory is kept for reuse before it is returned to the system.
-pub fn set_purge_delay(delay_ms: u32) {
-    kvorum_set_purge_delay(delay_ms);
 }
 
 /// Returns freed memory to the system if its delay has passed.

@@ -1,7 +1,7 @@
 //! Decides when the allocator of a member returns freed memory to the system.
 //!
-//! Using freed memory again is much cheaper than a page fault, so a member keeps it for some seconds. With large values,
-//! that can be a hundred MiB, which a small budget does not have. Close to its budget, a member returns the memory at once.
+//! Using freed memory again is much cheaper than a page fault, so mimalloc keeps it for a second. With large values,
+//! that can be more than a small budget has. Close to its budget, a member returns the memory at once.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -9,19 +9,16 @@ use std::time::Duration;
 
 use crate::allocator;
 
-const PURGE_DELAY_MS: u32 = 10_000;
 /// The resident memory is checked again before it could reach the threshold at this rate, in bytes per ms.
 const GROWTH_BYTES_PER_MS: u64 = 2 << 20;
 const PAUSE_MS_MIN: u64 = 10;
+const PAUSE_MS_MAX: u64 = 10_000;
 
-/// Starts a thread that watches the resident memory. On a system that does not report it, the allocator keeps its own
-/// delay of one second.
+/// Starts a thread that watches the resident memory, if the system reports it.
 pub fn keep_within(budget: usize) {
     let Ok(statm) = File::open("/proc/self/statm") else {
         return;
     };
-    allocator::set_purge_delay(PURGE_DELAY_MS);
-
     let threshold = budget as u64 / 4 * 3;
     let thread = std::thread::Builder::new().name("allocator".into());
     if let Err(error) = thread.spawn(move || watch(&statm, threshold)) {
@@ -39,7 +36,7 @@ fn watch(statm: &File, threshold: u64) {
             allocator::purge_expired();
         }
         let pause_ms = threshold.saturating_sub(resident) / GROWTH_BYTES_PER_MS;
-        let pause_ms = pause_ms.clamp(PAUSE_MS_MIN, PURGE_DELAY_MS.into());
+        let pause_ms = pause_ms.clamp(PAUSE_MS_MIN, PAUSE_MS_MAX);
         std::thread::sleep(Duration::from_millis(pause_ms));
     }
 }
