@@ -181,7 +181,7 @@ impl Job {
     fn has_ended(&mut self) -> bool {
         match self.shutdown {
             None => self.status.is_some(),
-            Some(_) => self.parent.has_ended() && self.processes.running().is_empty(),
+            Some(_) => self.parent.has_ended() && self.processes.have_exited(),
         }
     }
 

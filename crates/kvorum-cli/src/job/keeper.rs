@@ -162,7 +162,7 @@ impl Keeper {
         let mut shutdown = Shutdown::begin();
         shutdown.limit(grace_period.min(self.rules.unattended_max().unwrap_or(grace_period)));
         self.processes.signal(Signal::TERM, |_| true);
-        while self.reap().await || !self.processes.running().is_empty() {
+        while self.reap().await || !self.processes.have_exited() {
             sleep(shutdown.poll_pause()).await;
             shutdown.enforce(&mut self.processes);
         }

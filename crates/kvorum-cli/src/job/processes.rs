@@ -65,15 +65,22 @@ impl Processes {
         self.forget_first();
     }
 
-    pub(super) fn running(&mut self) -> Vec<Process> {
-        let mut processes = self.list();
-        processes.retain(|process| !process.is_zombie());
-        processes
+    /// One listing misses a process that is born during it, and may find its parent dead already. But that leaves a zombie,
+    /// which the only thread of this process cannot reap meanwhile. So a second listing must find nothing new.
+    pub(super) fn have_exited(&mut self) -> bool {
+        if !self.list().iter().all(Process::is_zombie) {
+            return false;
+        }
+        let zombies = self.listed.clone();
+        self.list()
+            .iter()
+            .all(|process| zombies.contains(&process.identity()))
     }
 
     /// The running processes for a message, if there are any.
     pub(super) fn names(&mut self) -> Option<String> {
-        let running = self.running();
+        let mut running = self.list();
+        running.retain(|process| !process.is_zombie());
         let name = |process: &Process| format!("{} ({})", process.name.escape_debug(), process.pid.abs());
         let mut names: Vec<String> = running.iter().take(NAMES_MAX).map(name).collect();
         if running.len() > NAMES_MAX {

@@ -23,7 +23,7 @@ pub(super) struct Process {
 }
 
 /// Tells a process from a later one with the same ID.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Identity(RawPid, String);
 
 impl Process {
@@ -53,13 +53,18 @@ impl Process {
         let fields: Vec<&str> = rest.split(' ').collect();
         // The numbers are those of proc_pid_stat(5).
         let field = |number: usize| fields.get(number - 3).copied();
+        let state = match field(3)?.chars().next()? {
+            // The state is that of the first thread, which may exit before the others.
+            'Z' if field(20)?.parse::<u32>().ok()? > 1 => 'R',
+            state => state,
+        };
         Some(Process {
             pid: pid.parse().ok()?,
             parent: field(4)?.parse().ok()?,
             group: field(5)?.parse().ok()?,
             is_in_our_group: false,
             name: name.to_owned(),
-            state: field(3)?.chars().next()?,
+            state,
             started: field(22)?.to_owned(),
             ignored: field(33)?.parse().ok()?,
         })
@@ -145,6 +150,17 @@ mod tests {
         assert_eq!((process.pid, process.parent, process.group), (7, 5, 6));
         assert_eq!(process.started, "4242");
         assert!(process.is_suspended() && process.ignores(Signal::INT) && !process.ignores(Signal::HUP));
+    }
+
+    #[test]
+    fn process_lives_as_long_as_its_last_thread() {
+        let directory = tempfile::tempdir().unwrap();
+        for (threads, is_zombie) in [(2, false), (1, true)] {
+            let line =
+                format!("7 (a) Z 5 6 6 0 -1 0 0 0 0 0 0 0 0 0 20 0 {threads} 0 1 0 0 0 0 0 0 0 0 0 0 0 0");
+            fs::write(directory.path().join("stat"), line).unwrap();
+            assert_eq!(Process::read(directory.path()).unwrap().is_zombie(), is_zombie);
+        }
     }
 
     #[test]

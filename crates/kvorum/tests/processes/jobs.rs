@@ -104,6 +104,7 @@ async fn jobs_end_as_users_expect() {
     shutdown_of_a_child_gets_its_time(&cluster).await;
     daemon_outlives_a_job_that_exits_by_itself(&cluster).await;
     other_children_of_kvorum_are_spared_and_reaped(&cluster).await;
+    short_lived_processes_are_awaited_without_the_keeper(&cluster).await;
     nohup_protects_the_job(&cluster).await;
     interactive_job_gets_input_and_job_control(&cluster).await;
     job_of_a_suspended_holder_does_not_run_without_its_lock(&cluster).await;
@@ -153,6 +154,20 @@ async fn other_children_of_kvorum_are_spared_and_reaped(cluster: &Cluster) {
         assert!(!stage.has_processes());
         stage.signal("late", "KILL").await;
     }
+}
+
+async fn short_lived_processes_are_awaited_without_the_keeper(cluster: &Cluster) {
+    let job = "trap 'sh relay 300 & exit' TERM; sh -c 'echo >ready; exec sleep 300'";
+    let stage = Stage::new(cluster, job).await;
+    stage.write(
+        "relay",
+        "if [ $1 -gt 0 ]; then sh relay $(($1 - 1)) & else echo >done; fi",
+    );
+    let holder = stage.start(&format!("{LOCK} --stop-timeout 10m"), false);
+    stage.wait_for_lines("ready", 1).await;
+    stage.signal("keeper", "KILL").await;
+    holder.end().await;
+    assert_eq!(stage.read("done"), "\n");
 }
 
 async fn nohup_protects_the_job(cluster: &Cluster) {
