@@ -257,7 +257,16 @@ async fn lone_survivor_says_why_it_refuses_and_what_to_do() {
         "--endpoints",
         address,
     ];
-    let (status, read) = tokio::join!(crate::program::try_run(&status), crate::program::try_run(&get));
+    let doctor = ["doctor", "--timeout", "2s", "--endpoints", address];
+    let (status, read, doctor) = tokio::join!(
+        crate::program::try_run(&status),
+        crate::program::try_run(&get),
+        crate::program::try_run(&doctor)
+    );
+    assert!(
+        why.iter().all(|words| doctor.stdout.contains(words)),
+        "{doctor:?}"
+    );
     assert_eq!(status.code, Some(5), "{status:?}");
     assert!(
         why.iter().all(|words| status.stdout.contains(words)),

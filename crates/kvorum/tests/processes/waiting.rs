@@ -54,7 +54,9 @@ async fn damage_last(cluster: &mut Cluster, value: &str) {
 #[tokio::test]
 async fn emptied_majority_waits_until_the_survivor_is_wiped_too() {
     let mut cluster = cluster_with_key(3, &[]).await;
-    cluster.members[0].kill().await;
+    // After a kill, the survivor might not know that its last entry is committed, and would not show its peers to `doctor`.
+    cluster.members[0].terminate();
+    cluster.members[0].end(PATIENCE).await;
     for member in &mut cluster.members[1..] {
         lose_disk(member).await;
     }
