@@ -84,17 +84,20 @@ async fn members_found_replace_themselves_leave_and_come_back() {
     // A removed member waits for its cluster. It can say why only if its log got the removal before a peer reported it.
     cluster.members[0].kill().await;
     cluster.members[1].start();
-    eventually("n1 waits", PATIENCE, async || {
+    let knows_removal = eventually("n1 waits", PATIENCE, async || {
         let log = cluster.members[1].wait_for_log("this member was removed").await;
         let (_, since_removal) = log.rsplit_once("this member was removed")?;
-        (since_removal.contains("n1 was removed from a cluster that does not answer")
-            || since_removal.contains("no leader for"))
-        .then_some(())
+        let knows_removal = since_removal.contains("n1 was removed from a cluster that does not answer");
+        (knows_removal || since_removal.contains("no leader for")).then_some(knows_removal)
     })
     .await;
     cluster.members[0].start();
     // If the log of n2 lacks its removal, only a running n0 keeps it from starting, and from being told once more.
     cluster.members[0].wait_for_status().await;
+    if !knows_removal {
+        assert_eq!(cluster.members[1].ended(PATIENCE).await.code(), Some(1));
+        cluster.members[1].start();
+    }
     cluster.members[2].start();
     for member in &mut cluster.members[1..] {
         member.wait_for_log("the size of the cluster is 1").await;
