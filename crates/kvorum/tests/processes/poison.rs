@@ -133,8 +133,19 @@ async fn an_entry_that_stops_every_member_is_skipped_as_the_message_says() {
         "poison\n"
     );
     cluster.check_agreement().await;
+    // A member that starts late may get a snapshot from after the entry.
+    eventually("each member logs how it passed the entry", PATIENCE, async || {
+        let logs = cluster
+            .members
+            .iter()
+            .map(|member| fs::read_to_string(&member.log).unwrap());
+        let late: Vec<String> = logs.filter(|log| !log.contains("skipped an entry")).collect();
+        late.iter()
+            .all(|log| log.contains("installed a snapshot"))
+            .then_some(())
+    })
+    .await;
     for member in &mut cluster.members {
-        member.wait_for_log("skipped an entry").await;
         member.terminate();
         assert_eq!(member.end(PATIENCE).await.code(), Some(0));
     }
