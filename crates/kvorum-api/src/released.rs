@@ -91,6 +91,18 @@ impl ReplicaPort {
 }
 
 impl ReplicaHandle {
+    /// Fails at a fenced site.
+    #[deprecated = "use `require_changes`"]
+    pub fn refuse_as_fenced(&self) -> Result<(), Status> {
+        self.require_changes(false)
+    }
+
+    /// Waits until this site is fenced, and returns the error for its watchers.
+    #[deprecated = "use `end_of_changes`"]
+    pub async fn fenced(&self) -> Status {
+        self.end_of_changes(false).await
+    }
+
     /// See [`ReplicaPort::publish_problems`].
     #[deprecated = "use `Core::conditions`"]
     pub fn problems(&self) -> Vec<String> {
