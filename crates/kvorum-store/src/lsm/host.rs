@@ -2,6 +2,7 @@
 //!
 //! A member runs on the [`System`]. The seeded tests have a host without threads, on which a failure repeats.
 
+use std::panic::RefUnwindSafe;
 use std::path::Path;
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
@@ -21,7 +22,7 @@ pub(super) enum Bug {
     SmallBlocksForLongKeys,
 }
 
-pub(super) trait Host: Send + Sync {
+pub(super) trait Host: Send + Sync + RefUnwindSafe {
     /// Starts the background work of a store, and adds the threads that the store must join when it closes.
     fn start(&self, shared: &Arc<Shared>, threads: &mut Vec<JoinHandle<()>>) -> Result<(), Fault>;
 

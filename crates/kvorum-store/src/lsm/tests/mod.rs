@@ -555,3 +555,10 @@ fn concurrent_reads_keep_their_order_and_report_an_error() {
         assert_eq!(failed.is_err(), count > 0);
     }
 }
+
+// Programs that were written against a release may use these types inside `catch_unwind`.
+const _: () = {
+    const fn is_unwind_safe<T: std::panic::UnwindSafe + std::panic::RefUnwindSafe>() {}
+    is_unwind_safe::<super::LsmView>();
+    is_unwind_safe::<super::Scrub>();
+};
