@@ -104,7 +104,7 @@ class Disk:
         self.unmount()
         aside = self.data / name
         aside.mkdir()
-        for part in (self.data / "identity", self.data / "vote", self.log, self.store):
+        for part in (self.data / "identity", self.data / "vote", self.data / "recovery", self.log, self.store):
             if part.exists():
                 part.rename(aside / part.name)
         return aside
