@@ -13,8 +13,8 @@ use crate::participant::{configured, short};
 use crate::succession::journal::Dataset;
 use crate::succession::protocol::{Position, Recovery, Role, Seat, Seats, Uuid};
 
-/// How long a member may take to read its files.
-const READ_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long a member may take to read its files, or to set them aside.
+const FILES_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Default)]
 pub(super) struct Survey {
@@ -67,20 +67,18 @@ impl Survey {
                 .chain(configured(options, survey.size))
                 .filter(|member| !tried.contains(member) && survey.report(&member.0).is_none())
                 .collect();
-            let unread = survey
-                .reports
-                .iter()
-                .find(|report| matches!(report.data, Data::Unread));
-            match unread.filter(|report| !report.standing.record.is_switching) {
+            // A stopped host makes no progress, so it is not waited for.
+            let mut running = survey.reports.iter().skip(usize::from(host.is_stopped()));
+            match running.find(|report| is_busy_with_files(report)) {
                 None if further.is_empty() => {
                     survey
                         .reports
                         .retain(|report| survey.seats.contains_key(&report.standing.name));
                     return Ok(survey);
                 }
-                Some(report) if began.elapsed() > READ_TIMEOUT => {
+                Some(report) if began.elapsed() > FILES_TIMEOUT => {
                     return Err(format!(
-                        "{} has not read its data yet; see its log, and try again",
+                        "{} is still reading its data or setting it aside; see its log, and try again",
                         report.standing.name
                     ));
                 }
@@ -297,6 +295,11 @@ impl Survey {
             false => format!("The data of {} is set aside.", list(names)),
         }
     }
+}
+
+/// Such a member soon has another report, so a plan must not be based on this one.
+fn is_busy_with_files(report: &Report) -> bool {
+    matches!(report.data, Data::Unread) || report.standing.record.is_switching
 }
 
 fn state_of(report: &Report) -> String {

@@ -65,7 +65,11 @@ impl Terminal {
 
     pub async fn wait_for(&mut self, words: &str) {
         eventually(words, PATIENCE, async || {
-            self.read().contains(words).then_some(())
+            let ended = self.process.try_wait().unwrap();
+            let screen = self.read();
+            let is_shown = screen.contains(words);
+            assert!(is_shown || ended.is_none(), "ended without `{words}`: {screen}");
+            is_shown.then_some(())
         })
         .await;
     }

@@ -128,3 +128,28 @@ async fn repeated_command_keeps_the_writes_of_a_recovery_that_finishes_meanwhile
     restart(&mut cluster.members[1..2]).await;
     refuses(&cluster.members[0], "--at 2 --yes", "already recovered").await;
 }
+
+#[tokio::test]
+async fn command_waits_while_a_running_member_sets_its_data_aside() {
+    let mut cluster = running(1, Formation::InitialCluster).await;
+    recovers(&cluster.members[0], "--at 2 --yes", &[]).await;
+    kill(&mut cluster.members).await;
+    remove_present_data(&cluster.members[0].data_dir);
+    restart(&mut cluster.members).await;
+
+    // The step is too short to aim at. With this journal, the member reports it until its next round.
+    let member = &cluster.members[0];
+    let path = member.data_dir.join("recovery/journal");
+    let journal = std::fs::read_to_string(&path).unwrap();
+    let (heading, before) = journal.split_once('\n').unwrap();
+    let (format, _) = heading.rsplit_once(' ').unwrap();
+    let json = before.replace(r#""is_switching": false"#, r#""is_switching": true"#);
+    assert_ne!(json, before);
+    let checksum = crc32c::crc32c(json.as_bytes());
+    let draft = cluster.dir.path().join("journal");
+    std::fs::write(&draft, format!("{format} {checksum:08x}\n{json}")).unwrap();
+    std::fs::rename(draft, path).unwrap();
+
+    recovers(member, "--yes", &["serves with n0."]).await;
+    has(member, "first").await;
+}
