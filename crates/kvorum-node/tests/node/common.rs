@@ -1,7 +1,9 @@
-//! A replica's options, as its tests have them.
+//! Replicas and their options, as the tests have them.
 
 use kvorum_model::MemberRecord;
-use kvorum_node::Options;
+use kvorum_mvcc::{MemStore, StateMachine};
+use kvorum_node::{ApplyDriver, Node, Options};
+use kvorum_raft::{Raft, Restored, founders_entry};
 
 /// Member `record.id` of cluster 7; elections after one to two seconds, heartbeats every 100 ms.
 pub fn options(record: MemberRecord) -> Options {
@@ -22,4 +24,33 @@ pub fn options(record: MemberRecord) -> Options {
         history_ms: kvorum_mvcc::HISTORY_MS,
         key_bytes_max: kvorum_model::limits::KEY_BYTES_MAX as u64,
     }
+}
+
+/// Member `id` of a new cluster of three, with its state machine. Its timers are `slowdown` times those of [`options`].
+pub fn founder(id: u64, slowdown: u64) -> (Node, ApplyDriver<MemStore>) {
+    let mut options = options(MemberRecord {
+        id,
+        name: format!("n{id}"),
+        incarnation: id.into(),
+        ..MemberRecord::default()
+    });
+    options.raft.election_timeout *= slowdown;
+    options.raft.heartbeat_interval *= slowdown;
+    options.raft.check_quorum *= slowdown;
+    let mut restored = Restored {
+        entries: vec![founders_entry([1, 2, 3])],
+        ..Restored::default()
+    };
+    restored.hard_state.term = 1;
+    let raft = Raft::new(options.raft.clone(), restored, 0).unwrap();
+    let applier = ApplyDriver::new(StateMachine::open(MemStore::new(), Default::default()).unwrap());
+    let node = Node::new(
+        options,
+        raft,
+        applier.progress(),
+        applier.machine().cluster(),
+        0,
+        0,
+    );
+    (node, applier)
 }

@@ -3,14 +3,14 @@
 
 use std::collections::VecDeque;
 
-use kvorum_model::{Command, LogEntry, MemberRecord, Origin};
-use kvorum_mvcc::{MemStore, StateMachine};
+use kvorum_model::{Command, LogEntry, Origin};
+use kvorum_mvcc::MemStore;
 use kvorum_node::{
     AdminRequest, ApplyDriver, Effect, Input, LeaseAsk, LeaseCall, Node, Proposal, ReadRequest,
 };
-use kvorum_raft::{Entry, Micros, Raft, Restored, founders_entry};
+use kvorum_raft::{Entry, Micros};
 
-use crate::common::options;
+use crate::common::founder;
 
 const SECOND: Micros = 1_000_000;
 const LEASE: i64 = 5;
@@ -26,31 +26,9 @@ struct Member {
 
 impl Member {
     fn new(id: u64) -> Member {
-        let mut options = options(MemberRecord {
-            id,
-            name: format!("n{id}"),
-            incarnation: id.into(),
-            ..MemberRecord::default()
-        });
-        options.raft.election_timeout *= 10;
-        options.raft.heartbeat_interval *= 10;
-        options.raft.check_quorum *= 10;
-        let mut restored = Restored {
-            entries: vec![founders_entry([1, 2, 3])],
-            ..Restored::default()
-        };
-        restored.hard_state.term = 1;
-        let raft = Raft::new(options.raft.clone(), restored, 0).unwrap();
-        let applier = ApplyDriver::new(StateMachine::open(MemStore::new(), Default::default()).unwrap());
+        let (node, applier) = founder(id, 10);
         Member {
-            node: Node::new(
-                options,
-                raft,
-                applier.progress(),
-                applier.machine().cluster(),
-                0,
-                0,
-            ),
+            node,
             applier,
             unapplied: VecDeque::new(),
             mailbox: Vec::new(),

@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use kvorum_model::{Command, LogEntry, MemberRecord, Origin, Setting};
-use kvorum_mvcc::{FEATURE_LEVEL, MemStore, StateMachine};
+use kvorum_model::{Command, LogEntry, Origin, Setting};
+use kvorum_mvcc::{FEATURE_LEVEL, MemStore};
 use kvorum_node::{ApplyDriver, Effect, Input, Node, Proposal, Upgrade};
-use kvorum_raft::{EntryKind, Micros, Raft, Restored, founders_entry};
+use kvorum_raft::{EntryKind, Micros};
 
-use crate::common::options;
+use crate::common::founder;
 
 const OLD: u32 = FEATURE_LEVEL - 1;
 const MINUTE: Micros = 60_000_000;
@@ -28,30 +28,7 @@ impl Cluster {
     /// A new cluster of a version that runs this level.
     pub fn new(level: u32) -> Cluster {
         let member = |id: u64| {
-            let mut options = options(MemberRecord {
-                id,
-                name: format!("n{id}"),
-                incarnation: id.into(),
-                ..MemberRecord::default()
-            });
-            options.raft.election_timeout *= 100;
-            options.raft.heartbeat_interval *= 100;
-            options.raft.check_quorum *= 100;
-            let mut restored = Restored {
-                entries: vec![founders_entry([1, 2, 3])],
-                ..Restored::default()
-            };
-            restored.hard_state.term = 1;
-            let raft = Raft::new(options.raft.clone(), restored, 0).unwrap();
-            let applier = ApplyDriver::new(StateMachine::open(MemStore::new(), Default::default()).unwrap());
-            let mut node = Node::new(
-                options,
-                raft,
-                applier.progress(),
-                applier.machine().cluster(),
-                0,
-                0,
-            );
+            let (mut node, applier) = founder(id, 100);
             node.run_as_level(level);
             (id, (node, applier))
         };
