@@ -44,6 +44,22 @@ struct Forwarded {
     questions: BTreeMap<u32, Question>,
 }
 
+impl Forwarded {
+    fn send(&self, context: &mut Context<'_>, id: u64) {
+        let calls = self.questions.values().map(|question| {
+            let patience = question.deadline.saturating_sub(context.now);
+            (question.ask, question.lease, patience)
+        });
+        let calls = calls.collect();
+        context.send(self.leader, PeerBody::LeaseCalls { id, calls });
+    }
+
+    /// Whether the remaining questions would have other places if the message were sent again.
+    fn has_gaps(&self) -> bool {
+        self.questions.keys().zip(0..).any(|(&place, next)| place != next)
+    }
+}
+
 /// The leases, and the questions between their callers and their answers: each is in exactly one place.
 #[derive(Debug, Default)]
 pub(crate) struct LeaseRoom {
@@ -51,7 +67,7 @@ pub(crate) struct LeaseRoom {
     /// Nobody to ask yet, or asked in vain.
     held: Vec<Question>,
     /// Asked for confirmation here, by token.
-    asked: BTreeMap<Token, (Micros, Vec<Question>)>,
+    asked: BTreeMap<Token, Vec<Question>>,
     /// Confirmed here; waiting until this index is applied.
     confirmed: BTreeMap<Index, Vec<Question>>,
     /// Renewals that wait for their lease's end, or for a checkpoint to be cleared.
@@ -110,11 +126,7 @@ impl LeaseRoom {
     /// Questions that are not answered by this member's own lessor.
     pub(crate) fn outstanding(&self) -> usize {
         self.held.len()
-            + self
-                .asked
-                .values()
-                .map(|(_, questions)| questions.len())
-                .sum::<usize>()
+            + self.asked.values().map(Vec::len).sum::<usize>()
             + self.confirmed.values().map(Vec::len).sum::<usize>()
             + self.waiting.values().map(Vec::len).sum::<usize>()
             + self
@@ -127,7 +139,7 @@ impl LeaseRoom {
     /// All questions that wait for this member as the leader, or for the one before, are to be asked anew.
     fn take_back(&mut self) {
         let asked = std::mem::take(&mut self.asked).into_values();
-        self.held.extend(asked.flat_map(|(_, questions)| questions));
+        self.held.extend(asked.flatten());
         let confirmed = std::mem::take(&mut self.confirmed).into_values();
         self.held.extend(confirmed.flatten());
         self.held
@@ -157,8 +169,10 @@ impl LeaseRoom {
             });
         };
         sift(&mut self.held);
+        self.asked.values_mut().for_each(&mut sift);
         self.waiting.values_mut().for_each(&mut sift);
         self.confirmed.values_mut().for_each(&mut sift);
+        self.asked.retain(|_, questions| !questions.is_empty());
         self.waiting.retain(|_, questions| !questions.is_empty());
         for sent in self.forwarded.values_mut() {
             for (_, question) in sent
@@ -243,7 +257,7 @@ impl Node {
         if self.raft.is_leader() {
             let token = self.next_token();
             let questions = std::mem::take(&mut self.leases.held);
-            self.leases.asked.insert(token, (context.now, questions));
+            self.leases.asked.insert(token, questions);
             return self.step_raft(context, kvorum_raft::Input::Read { token });
         }
         let held = std::mem::take(&mut self.leases.held);
@@ -253,20 +267,13 @@ impl Node {
         self.refuse_leases(context, theirs);
         for part in own.chunks(CALLS_MAX) {
             let id = self.next_token();
-            let calls = part
-                .iter()
-                .map(|question| {
-                    let patience = question.deadline.saturating_sub(context.now);
-                    (question.ask, question.lease, patience)
-                })
-                .collect();
             let sent = Forwarded {
                 leader,
                 sent_at: context.now,
                 questions: (0..).zip(part.iter().copied()).collect(),
             };
+            sent.send(context, id);
             self.leases.forwarded.insert(id, sent);
-            context.send(leader, PeerBody::LeaseCalls { id, calls });
         }
     }
 
@@ -320,7 +327,7 @@ impl Node {
 
     /// The core confirmed questions.
     pub(crate) fn leases_confirmed(&mut self, context: &mut Context<'_>, token: Token, index: Index) {
-        let Some((_, questions)) = self.leases.asked.remove(&token) else {
+        let Some(questions) = self.leases.asked.remove(&token) else {
             return;
         };
         if index <= self.applied {
@@ -332,7 +339,7 @@ impl Node {
 
     /// The core dropped questions; they are asked again at the next sweep.
     pub(crate) fn leases_dropped(&mut self, token: Token) {
-        if let Some((_, questions)) = self.leases.asked.remove(&token) {
+        if let Some(questions) = self.leases.asked.remove(&token) {
             self.leases.held.extend(questions);
         }
     }
@@ -440,14 +447,16 @@ impl Node {
     /// From time to time: ends waits that are over, asks again what got no answer, proposes what is due.
     pub(crate) fn refresh_leases(&mut self, context: &mut Context<'_>) {
         let (now, timeout) = (context.now, self.options.raft.election_timeout);
+        // An overdue answer may only be slow. The repeated message keeps its number, so that either answer counts.
+        let is_overdue = |sent: &Forwarded| sent.sent_at + 2 * timeout < now;
         self.leases
-            .take_back_forwarded(|sent| sent.sent_at + 2 * timeout < now);
-        let lost = self
-            .leases
-            .asked
-            .extract_if(.., |_, (at, _)| *at + timeout / 2 < now);
-        let lost: Vec<Question> = lost.flat_map(|(_, (_, questions))| questions).collect();
-        self.leases.held.extend(lost);
+            .take_back_forwarded(|sent| is_overdue(sent) && sent.has_gaps());
+        for (&id, sent) in &mut self.leases.forwarded {
+            if is_overdue(sent) {
+                sent.sent_at = now;
+                sent.send(context, id);
+            }
+        }
         // A proposal that renewals wait for may be lost.
         let waiting = std::mem::take(&mut self.leases.waiting);
         if !waiting.is_empty() {

@@ -11,7 +11,7 @@
 //!
 //! A replica with a damaged store answers nothing. After the rebuild it catches up as after a start.
 
-use kvorum_raft::{Index, Micros, Raft, Token};
+use kvorum_raft::{Index, Raft, Token};
 
 use crate::node::{Context, Node};
 
@@ -35,8 +35,8 @@ pub(crate) struct CatchUp {
     whole_at: Option<Index>,
     /// The commit index at the start.
     begun_at: Index,
-    /// The question for a read index that is under way, and when it was asked.
-    asked: Option<(Token, Micros)>,
+    /// The question for a read index that is under way.
+    asked: Option<Token>,
     /// The read index that a leader confirmed.
     confirmed: Option<Index>,
     /// Only a leader can raise `readiness`, and none has come for long.
@@ -69,7 +69,7 @@ impl CatchUp {
 
     /// Whether this read index was asked for here.
     pub(crate) fn asked(&self, token: Token) -> bool {
-        self.asked.is_some_and(|(asked, _)| asked == token)
+        self.asked == Some(token)
     }
 
     /// The question was dropped; it is asked again.
@@ -119,11 +119,9 @@ impl Node {
         if self.catch_up.confirmed.is_some() {
             return;
         }
-        let patience = self.options.raft.election_timeout / 2;
-        let is_asked = |(_, at)| context.now < at + patience;
-        if self.raft.leader() != 0 && !self.catch_up.asked.is_some_and(is_asked) {
+        if self.raft.leader() != 0 && self.catch_up.asked.is_none() {
             let token = self.next_token();
-            self.catch_up.asked = Some((token, context.now));
+            self.catch_up.asked = Some(token);
             self.step_raft(context, kvorum_raft::Input::Read { token });
         }
         let is_alone = self.leaderless_for(context.now) > self.leader_patience();

@@ -1,21 +1,15 @@
 //! The read gate: a linearizable read waits for a read index, then until that index is applied.
 //!
 //! All reads that arrive together share one question to the core, and the core shares one confirmation among
-//! all questions. A question that was dropped, or lost on its way to the leader, is asked again under a fresh
-//! token until the callers' deadlines.
+//! all questions. The core repeats lost messages, and in the end confirms or drops each question. A dropped
+//! question is asked again under a fresh token until the callers' deadlines.
 
 use std::collections::BTreeMap;
 
-use kvorum_raft::{Index, Micros, Token};
+use kvorum_raft::{Index, Token};
 
 use crate::interface::{Effect, ReadFailure, ReadRequest};
 use crate::node::{Context, Node};
-
-#[derive(Debug)]
-struct Asked {
-    at: Micros,
-    reads: Vec<ReadRequest>,
-}
 
 /// The reads between their callers and a view of the state.
 #[derive(Debug, Default)]
@@ -23,7 +17,7 @@ pub(crate) struct Reads {
     /// Nobody to ask yet, or asked in vain.
     held: Vec<ReadRequest>,
     /// Asked, by token.
-    asked: BTreeMap<Token, Asked>,
+    asked: BTreeMap<Token, Vec<ReadRequest>>,
     /// Confirmed; waiting until this index is applied.
     confirmed: BTreeMap<Index, Vec<u64>>,
 }
@@ -64,13 +58,7 @@ impl Node {
         }
         let token = self.next_token();
         let reads = std::mem::take(&mut self.reads.held);
-        self.reads.asked.insert(
-            token,
-            Asked {
-                at: context.now,
-                reads,
-            },
-        );
+        self.reads.asked.insert(token, reads);
         self.step_raft(context, kvorum_raft::Input::Read { token });
     }
 
@@ -79,14 +67,14 @@ impl Node {
         let Some(asked) = self.reads.asked.remove(&token) else {
             return;
         };
-        let ids = asked.reads.iter().map(|read| read.id);
+        let ids = asked.iter().map(|read| read.id);
         if self.raft.is_damaged() {
             context.fail_reads(ids.collect(), ReadFailure::Stopping);
         } else if index <= self.applied {
             context.out.push(Effect::ReadsReady(ids.collect()));
         } else if self.is_stuck() {
             context.fail_reads(ids.collect(), ReadFailure::NoSpace);
-        } else if self.sheds(asked.reads.len()) {
+        } else if self.sheds(asked.len()) {
             context.fail_reads(ids.collect(), ReadFailure::Overloaded);
         } else {
             self.slowness.note_leader_index(index);
@@ -97,7 +85,7 @@ impl Node {
     /// The core dropped a question; it is asked again at the next tick or when a leader is known.
     pub(crate) fn read_dropped(&mut self, token: Token) {
         if let Some(asked) = self.reads.asked.remove(&token) {
-            self.reads.held.extend(asked.reads);
+            self.reads.held.extend(asked);
         }
     }
 
@@ -109,18 +97,13 @@ impl Node {
         }
     }
 
-    /// Takes back questions that got no answer, fails reads whose callers stopped waiting, asks anew.
+    /// Fails the reads whose callers have stopped waiting, and asks for those that are held.
     pub(crate) fn refresh_reads(&mut self, context: &mut Context<'_>) {
-        let (now, patience) = (context.now, self.options.raft.election_timeout / 2);
-        for (_, asked) in self
-            .reads
-            .asked
-            .extract_if(.., |_, asked| asked.at + patience < now)
-        {
-            self.reads.held.extend(asked.reads);
-        }
-        let late = self.reads.held.extract_if(.., |read| read.deadline <= now);
+        let now = context.now;
+        let unconfirmed = self.reads.asked.values_mut().chain([&mut self.reads.held]);
+        let late = unconfirmed.flat_map(|reads| reads.extract_if(.., |read| read.deadline <= now));
         let late = late.map(|read| read.id).collect();
+        self.reads.asked.retain(|_, reads| !reads.is_empty());
         context.fail_reads(late, ReadFailure::TimedOut);
         self.ask(context);
     }
@@ -128,12 +111,7 @@ impl Node {
     /// How many local reads wait.
     pub(crate) fn reads_waiting(&self) -> usize {
         self.reads.held.len()
-            + self
-                .reads
-                .asked
-                .values()
-                .map(|asked| asked.reads.len())
-                .sum::<usize>()
+            + self.reads.asked.values().map(Vec::len).sum::<usize>()
             + self.reads.confirmed.values().map(Vec::len).sum::<usize>()
     }
 }

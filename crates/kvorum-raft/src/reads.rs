@@ -3,7 +3,8 @@
 //! The leader numbers rounds within its term; every heartbeat and append carries the newest, every answer
 //! returns it. A read takes the commit index at its arrival and waits for a round that starts later: a quorum
 //! that answers it still followed this leader after the read came. Members that do not lead forward what
-//! waits as one batch, under a name that is never used twice.
+//! waits as one batch, under a name that is never used twice. A slow answer looks like a lost one, so they try
+//! again, but the late answer still counts for the reads that were waiting when its try left.
 
 use std::collections::VecDeque;
 
@@ -106,9 +107,9 @@ impl LeaderReads {
 pub(crate) struct ForwardedReads {
     /// Not asked for yet.
     waiting: VecDeque<Token>,
-    /// Asked for by the current try.
-    asked: VecDeque<Token>,
-    /// The current try, and when it left.
+    /// Asked for, each with the counter of its first try, ascending.
+    asked: VecDeque<(u64, Token)>,
+    /// The newest try and when it left, until it is answered or overdue.
     current: Option<(ReadId, Micros)>,
     counter: u64,
 }
@@ -120,11 +121,12 @@ impl ForwardedReads {
         }
     }
 
-    /// The current try is void; its reads wait again, before the others.
+    /// All tries so far are void; their reads wait again, before the others.
     fn forget_try(&mut self) {
         self.current = None;
-        self.asked.append(&mut self.waiting);
-        std::mem::swap(&mut self.asked, &mut self.waiting);
+        for (_, token) in self.asked.drain(..).rev() {
+            self.waiting.push_front(token);
+        }
     }
 }
 
@@ -301,12 +303,14 @@ impl Raft {
         if self.leader == 0
             || self.leader == self.options.id
             || reads.current.is_some()
-            || reads.waiting.is_empty()
+            || (reads.waiting.is_empty() && reads.asked.is_empty())
         {
             return;
         }
         reads.counter += 1;
-        reads.asked.append(&mut reads.waiting);
+        reads
+            .asked
+            .extend(reads.waiting.drain(..).map(|token| (reads.counter, token)));
         let read = ReadId {
             member: self.options.id,
             boot: self.options.boot,
@@ -316,14 +320,14 @@ impl Raft {
         self.send(self.leader, MessageBody::ReadIndex { read });
     }
 
-    /// A try without an answer is given up; the next one has another name.
+    /// An overdue try makes way for the next one, which has another name.
     pub(crate) fn retry_forwarded_reads(&mut self) {
         if self.read_retry_at().is_some_and(|at| self.clock.now >= at) {
-            self.forget_forwarded_try();
+            self.forwarded_reads.current = None;
         }
     }
 
-    /// When the current try is given up.
+    /// When the current try is overdue.
     pub(crate) fn read_retry_at(&self) -> Option<Micros> {
         self.forwarded_reads
             .current
@@ -334,14 +338,18 @@ impl Raft {
         self.forwarded_reads.forget_try();
     }
 
-    /// The index answers the reads; it never moves the own commit (RD5).
+    /// The index answers the reads that came before its try left; it never moves the own commit (RD5).
     pub(crate) fn on_read_index_reply(&mut self, read: ReadId, index: Option<Index>) {
         let reads = &mut self.forwarded_reads;
-        if reads.current.is_none_or(|(current, _)| current != read) {
+        let was_sent =
+            read.member == self.options.id && read.boot == self.options.boot && read.counter <= reads.counter;
+        let is_current = reads.current.take_if(|(current, _)| *current == read).is_some();
+        // A late refusal ends nothing, because a newer try may succeed.
+        if !was_sent || (index.is_none() && !is_current) {
             return;
         }
-        reads.current = None;
-        while let Some(token) = self.forwarded_reads.asked.pop_front() {
+        let is_covered = |(first_try, _): &mut (u64, Token)| *first_try <= read.counter;
+        while let Some((_, token)) = self.forwarded_reads.asked.pop_front_if(is_covered) {
             self.answer_read(Reader::Local(token), index);
         }
     }

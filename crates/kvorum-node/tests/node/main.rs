@@ -1,6 +1,7 @@
 //! One node between its inputs and effects.
 #![allow(clippy::unwrap_used)]
 
+mod cluster;
 mod common;
 mod deletions;
 mod digests;
@@ -10,4 +11,5 @@ mod idle;
 mod join_tokens;
 mod leases;
 mod pacing;
+mod slow_links;
 mod upgrade;

@@ -1,0 +1,212 @@
+//! Three replicas that wake only when they ask for it, with an election timeout of ten seconds.
+
+use std::collections::VecDeque;
+
+use kvorum_model::{Command, LogEntry, Origin};
+use kvorum_mvcc::MemStore;
+use kvorum_node::{
+    AdminRequest, ApplyDriver, Effect, Input, LeaseAsk, LeaseCall, Node, PeerMessage, Proposal, ReadFailure,
+    ReadRequest,
+};
+use kvorum_raft::{Entry, Micros};
+
+use crate::common::founder;
+
+pub const SECOND: Micros = 1_000_000;
+/// How long a caller waits for its answer.
+pub const PATIENCE: Micros = 40 * SECOND;
+const LEASE: i64 = 5;
+
+pub struct Member {
+    pub node: Node,
+    pub applier: ApplyDriver<MemStore>,
+    unapplied: VecDeque<Vec<Entry>>,
+    /// The reports that have not woken the replica.
+    mailbox: Vec<Input>,
+    pub timer_wakes: u64,
+}
+
+impl Member {
+    fn new(id: u64) -> Member {
+        let (node, applier) = founder(id, 10);
+        Member {
+            node,
+            applier,
+            unapplied: VecDeque::new(),
+            mailbox: Vec::new(),
+            timer_wakes: 0,
+        }
+    }
+}
+
+pub struct Cluster {
+    pub members: [Member; 3],
+    now: Micros,
+    next_id: u64,
+    /// Successful answers to reads, lease calls and administrators.
+    pub answers: usize,
+    /// Reads and lease calls that have reached their deadline.
+    pub timeouts: usize,
+    /// How long each message travels.
+    pub latency: Micros,
+    /// Selects the messages that never arrive.
+    pub loses: fn(&PeerMessage) -> bool,
+    in_flight: VecDeque<(Micros, PeerMessage)>,
+}
+
+impl Cluster {
+    pub fn new() -> Cluster {
+        let cluster = Cluster::with_latency(0);
+        assert!(cluster.members.iter().all(|member| member.node.is_idle()));
+        cluster
+    }
+
+    pub fn with_latency(latency: Micros) -> Cluster {
+        let mut cluster = Cluster {
+            members: [1, 2, 3].map(Member::new),
+            now: 0,
+            next_id: 0,
+            answers: 0,
+            timeouts: 0,
+            latency,
+            loses: |_| false,
+            in_flight: VecDeque::new(),
+        };
+        cluster.pass(90 * SECOND);
+        cluster
+    }
+
+    pub fn leader(&self) -> usize {
+        self.members
+            .iter()
+            .position(|member| member.node.is_leader())
+            .unwrap()
+    }
+
+    /// Disks are instant. The appliers wait for [`Cluster::apply`].
+    pub fn step(&mut self, at: usize, input: Input) {
+        let mut inputs = VecDeque::from([(at, input)]);
+        while let Some((at, input)) = inputs.pop_front() {
+            let member = &mut self.members[at];
+            let mut effects = Vec::new();
+            for input in member.mailbox.drain(..).chain([input]) {
+                member.node.step(self.now, input, &mut effects);
+            }
+            for effect in effects {
+                match effect {
+                    Effect::Persist(persist) => inputs.push_back((at, Input::Persisted(persist.seq))),
+                    Effect::Send(message) if (self.loses)(&message) => {}
+                    Effect::Send(message) if self.latency > 0 => {
+                        self.in_flight.push_back((self.now + self.latency, message));
+                    }
+                    Effect::Send(message) => {
+                        inputs.push_back((message.to as usize - 1, Input::Peer(message)))
+                    }
+                    Effect::Apply(entries) => member.unapplied.push_back(entries),
+                    Effect::ReadsReady(_) | Effect::AdminDone { result: Ok(_), .. } => self.answers += 1,
+                    Effect::ReadsFailed {
+                        why: ReadFailure::TimedOut,
+                        ..
+                    } => self.timeouts += 1,
+                    Effect::LeasesDone(done) if done[0].1 == Err(ReadFailure::TimedOut) => self.timeouts += 1,
+                    Effect::LeasesDone(done) => self.answers += usize::from(done[0].1.is_ok()),
+                    _ => {}
+                }
+            }
+        }
+    }
+
+    /// Returns how many reports have woken a replica.
+    pub fn apply(&mut self) -> usize {
+        let mut wakes = 0;
+        while let Some(at) = self
+            .members
+            .iter()
+            .position(|member| !member.unapplied.is_empty())
+        {
+            let member = &mut self.members[at];
+            let entries = member.unapplied.pop_front().unwrap();
+            let report = member.applier.apply(entries).unwrap().report;
+            if report.is_routine() && !member.node.awaits_applier() {
+                member.mailbox.push(Input::Applied(report));
+            } else {
+                wakes += 1;
+                self.step(at, Input::Applied(report));
+            }
+        }
+        wakes
+    }
+
+    pub fn pass(&mut self, time: Micros) {
+        let end = self.now + time;
+        while self.now < end {
+            self.apply();
+            let deadlines = self.members.iter().map(|member| member.node.next_deadline());
+            let (deadline, at) = deadlines.zip(0..).min().unwrap();
+            if let Some((arrival, message)) = self
+                .in_flight
+                .pop_front_if(|(arrival, _)| *arrival <= deadline.min(end))
+            {
+                self.now = self.now.max(arrival);
+                self.step(message.to as usize - 1, Input::Peer(message));
+                continue;
+            }
+            self.now = deadline.clamp(self.now + 1, end);
+            if deadline <= end {
+                self.members[at].timer_wakes += 1;
+                self.step(at, Input::Tick);
+            }
+        }
+    }
+
+    fn next_id(&mut self) -> u64 {
+        self.next_id += 1;
+        self.next_id
+    }
+
+    fn propose(&mut self, at: usize, command: Command) {
+        let proposal = Proposal {
+            seq: self.next_id(),
+            command: LogEntry::new(Origin::default(), command.into()).encode(),
+            deadline: self.now + PATIENCE,
+        };
+        self.step(at, Input::Propose(vec![proposal]));
+    }
+
+    /// A write that changes neither leases nor members.
+    pub fn write(&mut self, at: usize) {
+        self.propose(at, Command::Compact(1));
+    }
+
+    pub fn read(&mut self, at: usize) {
+        let read = ReadRequest {
+            id: self.next_id(),
+            deadline: self.now + PATIENCE,
+        };
+        self.step(at, Input::Read(vec![read]));
+    }
+
+    pub fn grant(&mut self) {
+        self.propose(self.leader(), Command::LeaseGrant { id: LEASE, ttl_s: 60 });
+        self.apply();
+    }
+
+    pub fn renew(&mut self, at: usize) {
+        let call = LeaseCall {
+            id: self.next_id(),
+            lease: LEASE,
+            ask: LeaseAsk::KeepAlive,
+            deadline: self.now + PATIENCE,
+        };
+        self.step(at, Input::Leases(vec![call]));
+    }
+
+    pub fn administer(&mut self, request: AdminRequest) {
+        let input = Input::Admin {
+            id: self.next_id(),
+            request,
+            deadline: self.now + PATIENCE,
+        };
+        self.step(self.leader(), input);
+    }
+}
