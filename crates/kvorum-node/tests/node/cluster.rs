@@ -192,13 +192,19 @@ impl Cluster {
     }
 
     pub fn renew(&mut self, at: usize) {
-        let call = LeaseCall {
+        self.renew_together(at, &[PATIENCE]);
+    }
+
+    /// One batch, with a renewal for each timeout.
+    pub fn renew_together(&mut self, at: usize, timeouts: &[Micros]) {
+        let calls = timeouts.iter().map(|timeout| LeaseCall {
             id: self.next_id(),
             lease: LEASE,
             ask: LeaseAsk::KeepAlive,
-            deadline: self.now + PATIENCE,
-        };
-        self.step(at, Input::Leases(vec![call]));
+            deadline: self.now + timeout,
+        });
+        let input = Input::Leases(calls.collect());
+        self.step(at, input);
     }
 
     pub fn administer(&mut self, request: AdminRequest) {

@@ -54,6 +54,18 @@ fn follower_repeats_lost_requests() {
     assert_eq!(cluster.answers, 2);
 }
 
+/// Answers name a renewal by its place in the batch, and the second renewal is the first of the repeated batch.
+#[test]
+fn follower_repeats_the_rest_of_a_batch_whose_first_renewal_has_timed_out() {
+    let mut cluster = Cluster::new();
+    cluster.grant();
+    cluster.loses = |_| true;
+    cluster.renew_together((cluster.leader() + 1) % 3, &[SECOND, PATIENCE]);
+    cluster.loses = |_| false;
+    cluster.pass(PATIENCE + SECOND);
+    assert_eq!((cluster.answers, cluster.timeouts), (1, 1));
+}
+
 #[test]
 fn read_without_a_confirmation_ends_at_its_deadline() {
     let mut cluster = Cluster::new();
