@@ -3,6 +3,7 @@
 //! - Calls that a site refuses between its seal and the [end of its connections](crate::replica::demotion). Otherwise a
 //!   switchover would fail `Mutex.Lock` and `Mutex.Unlock`.
 //! - Writes that are refused for lack of a leader, unless they have asked for that with `WithRequireLeader`.
+//! - Writes at a member that waits for its cluster or its data. The client keeps such a member among its endpoints.
 //!
 //! Each request is judged by its own headers, because a connection also carries health checks, or the other clients of a proxy.
 //!
@@ -44,6 +45,16 @@ pub(super) fn never_sent() -> Response<Body> {
     Outcome::NotApplied
         .mark(Status::unavailable(NEVER_SENT))
         .into_http()
+}
+
+/// The refusal of a member that serves nothing yet. The client retries a read by itself, so that keeps the member's reason.
+#[cold]
+pub(super) fn refuse_unserved(method: &MethodInfo, headers: &HeaderMap, refusal: Status) -> Response<Body> {
+    let is_go_write = client_version(headers).is_some() && method.is_write && method.shape == Shape::Unary;
+    match is_go_write && Retried::Temporary.includes(&refusal) {
+        true => never_sent(),
+        false => refusal.into_http(),
+    }
 }
 
 /// Which refusals of a call the client is invited to retry.

@@ -29,7 +29,7 @@ use crate::context::{accepts_status_token, header, requires_leader, timeout_of};
 use crate::core::Core;
 use crate::errors::{ReadError, WriteError, not_by_learner};
 use crate::grpc::aside::{Candidate, Screened, StepAside};
-use crate::grpc::go_retry::{GoCall, client_version};
+use crate::grpc::go_retry::{GoCall, client_version, refuse_unserved};
 use crate::grpc::received::Received;
 use crate::grpc::resuming::ResumingCall;
 use crate::grpc::service::{Service, Table};
@@ -730,10 +730,12 @@ impl Routes {
                 }
             }
             None => {
+                let (service, method) = method_of(request.uri().path());
                 if let Some(refusal) = &self.listener.otherwise {
-                    return Routed::Done(Some(refusal().into_http()));
+                    let method = describe(service, method, false);
+                    return Routed::Done(Some(refuse_unserved(method, request.headers(), refusal())));
                 }
-                let why = format!("unknown service {}", method_of(request.uri().path()).0);
+                let why = format!("unknown service {service}");
                 let text = self
                     .listener
                     .purpose

@@ -73,7 +73,7 @@ async fn end_of(mut watch: Streaming<pb::WatchResponse>) -> Code {
 }
 
 /// Writes as etcd's Go client does, until a write fails.
-async fn first_refusal(member: &Member) -> Status {
+pub async fn first_refusal(member: &Member) -> Status {
     let channel = channel(member).await;
     eventually("a write is refused", PATIENCE, async || {
         let mut put = Request::new(pb::PutRequest {

@@ -4,6 +4,7 @@ use std::fs;
 
 use kvorum_client::proto::v1::Suffrage;
 
+use crate::balancer::first_refusal;
 use crate::cluster::{Cluster, Member, PATIENCE, SHORT_TIMERS};
 use crate::damaged_log::rot;
 use crate::discovery::roster;
@@ -89,6 +90,19 @@ async fn emptied_majority_waits_until_the_survivor_is_wiped_too() {
     lose_disk(&mut cluster.members[0]).await;
     cluster.members[0].start();
     assert_eq!(cluster.check_agreement().await[0].keys, 0);
+}
+
+#[tokio::test]
+async fn waiting_member_sends_the_writes_of_the_go_client_to_other_members() {
+    let mut cluster = roster(2, &[]).await;
+    let member = &mut cluster.members[0];
+    member.start();
+    member.waits_with(&["no answer from n1"]).await;
+    let refusal = first_refusal(member).await;
+    assert_eq!(
+        (refusal.code(), refusal.message()),
+        (tonic::Code::Unavailable, "there is no connection available")
+    );
 }
 
 #[tokio::test]
