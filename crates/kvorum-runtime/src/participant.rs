@@ -162,6 +162,7 @@ impl Participant {
             },
             token: options.cluster_token.clone(),
             data_dir: std::path::absolute(&options.data_dir)?.display().to_string(),
+            backup_to: options.backup.to.clone(),
             data,
             kept: journal.kept.filter(|kept| {
                 kept.aside

@@ -34,6 +34,8 @@ pub(crate) struct Report {
     pub(crate) standing: Standing,
     pub(crate) token: String,
     pub(crate) data_dir: String,
+    /// Its setting `backup-to`, which may be empty.
+    pub(crate) backup_to: String,
     pub(crate) data: Data,
     pub(crate) kept: Option<Dataset>,
     /// The members that it asks.

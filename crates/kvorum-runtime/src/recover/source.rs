@@ -1,5 +1,6 @@
 //! Chooses the source of a recovery, and reads it.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
@@ -10,9 +11,10 @@ use kvorum_options::backup::BackupMoment;
 
 use super::Request;
 use super::plan::Plan;
-use super::survey::Survey;
+use super::survey::{Survey, list};
 use crate::bootstrap::restore::successor::Staged;
 use crate::bootstrap::restore::{Backup, Progress, Source, open_backup_reporting};
+use crate::participant::configured;
 use crate::succession::journal::Dataset;
 
 /// A source that the operator names.
@@ -76,6 +78,9 @@ impl Sources {
         };
         if has_backup && newest.is_err() && !request.is_chosen() {
             plan.doubt("the backup cannot be used, and may have newer writes than the members");
+        }
+        if !request.is_chosen() {
+            doubt_other_backups(options, survey, plan);
         }
         if has_backup && archive.is_err() && !request.lost.is_empty() {
             plan.doubt("without the backup, nothing shows whether the lost members still run");
@@ -153,9 +158,17 @@ impl Sources {
                     "{name} has the newest data; run `kvorum recover` on the machine of {name}"
                 ));
             }
+            // The package installs such settings on a workstation, too.
+            Choice::Nothing(_) if options.backup.to.is_empty() && configured(options, None).len() <= 1 => {
+                return Err(format!(
+                    "these settings name only {}, which has neither usable data nor a backup; to recover another cluster, run the \
+                     command on the machine of one of its members; otherwise, name a backup or a snapshot with --from",
+                    options.name
+                ));
+            }
             Choice::Nothing(why) => {
                 return Err(format!(
-                    "no member has usable data, and there is no backup: {why}; name a backup or a snapshot with --from"
+                    "no member has usable data, and no backup can be used: {why}; name a backup or a snapshot with --from"
                 ));
             }
         };
@@ -199,6 +212,26 @@ pub(super) fn open(options: &MemberOptions, location: &str) -> Result<Archive, S
 /// The clusters whose backups are in a location.
 pub(super) fn clusters_in(archive: &Archive) -> Vec<u128> {
     [vec![archive.uuid()], archive.predecessors()].concat()
+}
+
+/// Only the location in the host's settings is read, because another may need the keys or the mounts of its members.
+fn doubt_other_backups(options: &MemberOptions, survey: &Survey, plan: &mut Plan) {
+    let own = options.backup.to.trim_end_matches('/');
+    let mut members_by_location: BTreeMap<&str, Vec<&String>> = BTreeMap::new();
+    for report in &survey.reports {
+        let location = report.backup_to.trim_end_matches('/');
+        if !location.is_empty() && location != own {
+            let members = members_by_location.entry(location).or_default();
+            members.push(&report.standing.name);
+        }
+    }
+    for (location, members) in members_by_location {
+        plan.doubt(&format!(
+            "the backup of {} in {location} is not in this member's settings, and may have newer writes; compare it with \
+             `kvorum backup list`, or give all members the same backup-to",
+            list(members)
+        ));
+    }
 }
 
 fn own(archive: Archive, survey: &Survey, plan: &Plan) -> Result<Archive, String> {

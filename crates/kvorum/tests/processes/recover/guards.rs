@@ -42,6 +42,32 @@ async fn copy_does_not_harm_its_original() {
 }
 
 #[tokio::test]
+async fn survivor_without_the_backup_setting_warns_of_the_backup_of_its_peers() {
+    let mut cluster = running(3, Formation::Discover).await;
+    cluster.members[0].kill().await;
+    put(&cluster, 1, "second").await;
+    kill(&mut cluster.members[1..]).await;
+    lose_disks(&cluster.members[1..]);
+    cluster.members[0]
+        .settings
+        .retain(|setting| !setting.starts_with("--backup-to"));
+    restart(&mut cluster.members).await;
+
+    let refused = refuses(&cluster.members[0], "--yes", "warnings above").await;
+    let warning = format!("the backup of n1, n2 in {}", backup(&cluster).display());
+    assert!(refused.stdout.contains(&warning), "{refused:?}");
+    recovers(&cluster.members[1], "--dry-run", &["revision 3 from the backup"]).await;
+}
+
+#[tokio::test]
+async fn machine_without_a_cluster_names_where_to_run_the_command() {
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let workstation = Member::new("node-1", dir.path(), &[]);
+    std::fs::create_dir_all(&workstation.data_dir).unwrap();
+    refuses(&workstation, "--yes", "on the machine of one of its members").await;
+}
+
+#[tokio::test]
 async fn foreign_source_takeover_notice_and_missing_role_are_refused() {
     let mut cluster = members(1, Formation::InitialCluster).await;
     cluster.members[0].settings.push("--bcrypt-cost=4".to_owned());
