@@ -146,6 +146,7 @@ impl Cluster<'_> {
             disk_space(report),
             slow_watchers(report),
             backup::failing(report),
+            backup::unset(report, self.reports),
             self.idle_learner(report, status),
         ];
         findings.extend(measured.map(named));
@@ -599,8 +600,12 @@ mod tests {
     fn findings(change: impl FnOnce(&mut MemberReport)) -> Vec<Finding> {
         let mut reports = healthy();
         change(&mut reports[1]);
+        findings_of(&reports)
+    }
+
+    fn findings_of(reports: &[MemberReport]) -> Vec<Finding> {
         let cluster = Cluster {
-            reports: &reports,
+            reports,
             own_id: 2,
             now_ms: 1000 * HOUR_MS,
             election_timeout_ms: 1000,
@@ -610,7 +615,11 @@ mod tests {
     }
 
     fn codes(change: impl FnOnce(&mut MemberReport)) -> String {
-        let codes = findings(change)
+        codes_of(findings(change))
+    }
+
+    fn codes_of(findings: Vec<Finding>) -> String {
+        let codes = findings
             .into_iter()
             .map(|found| format!("{} {}", found.code, found.member));
         codes.collect::<Vec<_>>().join(", ")
@@ -649,11 +658,13 @@ mod tests {
     #[test]
     fn a_backup_must_be_fresh_verified_and_writable() {
         let found = |age_ms, verified_age_ms, error: &str| {
-            codes(|b| {
-                let backup = b.backup.insert(Default::default());
+            let mut reports = healthy();
+            for report in &mut reports {
+                let backup = report.backup.insert(Default::default());
                 (backup.revision, backup.age_ms, backup.verified_age_ms) = (7, age_ms, verified_age_ms);
-                backup.error = error.to_owned();
-            })
+            }
+            reports[1].backup.as_mut().unwrap().error = error.to_owned();
+            codes_of(findings_of(&reports))
         };
         assert_eq!(found(60_000, 192 * HOUR_MS, ""), "");
         assert_eq!(found(60_001, 1, ""), "backup-stale ");
@@ -661,6 +672,14 @@ mod tests {
         assert_eq!(found(0, 192 * HOUR_MS + 1, ""), "backup-unverified ");
         assert_eq!(found(0, 1, "it is full"), "backup-failing b");
         assert_eq!(found(0, 1, "the backup is broken: rot"), "backup-broken ");
+    }
+
+    #[test]
+    fn running_member_without_the_backup_of_the_others_is_found() {
+        let mut reports = healthy();
+        reports[0].backup = Some(Default::default());
+        (reports[2].status, reports[2].reach) = (None, Reach::Unreachable.into());
+        assert_eq!(codes_of(findings_of(&reports)), "member-down c, backup-unset b");
     }
 
     fn add(report: &mut MemberReport, condition: Condition) {

@@ -58,6 +58,25 @@ pub(super) fn apart(reports: &[MemberReport]) -> Option<Finding> {
     finding("backup-apart", Warning, texts)
 }
 
+/// A member without the setting neither takes over the backup nor reads it in a recovery.
+pub(super) fn unset(report: &MemberReport, reports: &[MemberReport]) -> Option<Finding> {
+    let (other, backup) = freshest(reports).filter(|_| report.backup.is_none())?;
+    let texts: [&str; 4] = [
+        &format!(
+            "{} has no backup location, so it cannot continue the backup or recover from it.",
+            name(report)
+        ),
+        &format!(
+            "Its --backup-to is missing or empty, while {} backs up to {}.",
+            name(other),
+            backup.location
+        ),
+        "Give all members the same --backup-to, and restart this member.",
+        "kvorum status -o json",
+    ];
+    finding("backup-unset", Warning, texts)
+}
+
 pub(super) fn stale(reports: &[MemberReport]) -> Option<Finding> {
     let (_, backup) = freshest(reports)
         .filter(|(report, backup)| backup.age_ms > AGE_MAX_MS && !has(report, Condition::BackupDamaged))?;
