@@ -8,15 +8,17 @@ groups:
   - name: kvorum
     rules:
       - alert: KvorumQuorumLost
+        # A member that has lost its disk is up again while it waits for the recovery.
         expr: |
-          (sum by (job) (up{job=~".+"}) or 0 * max by (job) (last_over_time(kvorum_voters{job=~".+"}[1d])))
+          (sum by (job) (up{job=~".+"} unless on (job, instance) etcd_server_has_leader{job=~".+"} == 0)
+              or 0 * max by (job) (last_over_time(kvorum_voters{job=~".+"}[1d])))
             <= max by (job) (last_over_time(kvorum_voters{job=~".+"}[1d])) / 2
         for: 30s
         labels:
           severity: critical
         annotations:
-          summary: Half or more of the members are down (quorum loss); writes and linearizable reads fail.
-          action: Restart the members. If most of them have lost their disks, run kvorum recover on the machine of one.
+          summary: Half or more of the members are down or have no leader (quorum loss); writes and linearizable reads fail.
+          action: Start the members that are down. If most of them have lost their disks, run kvorum recover on the machine of one.
 
       - alert: KvorumNoLeader
         # A member that waits in discovery exports only etcd_server_has_leader.

@@ -89,3 +89,4 @@ tests:
         exp_samples:
           - {labels: '{alertname="KvorumNoLeader", job="raft-kv-store", instance="a"}', value: 1}
           - {labels: '{alertname="KvorumNoLeader", job="east", instance="a"}', value: 1}
+          - {labels: '{alertname="KvorumQuorumLost", job="east"}', value: 1}

@@ -60,8 +60,8 @@ tests:
         exp_alerts:
           - exp_labels: {job: raft-kv-store, severity: critical}
             exp_annotations:
-              summary: Half or more of the members are down (quorum loss); writes and linearizable reads fail.
-              action: Restart the members. If most of them have lost their disks, run kvorum recover on the machine of one.
+              summary: Half or more of the members are down or have no leader (quorum loss); writes and linearizable reads fail.
+              action: Start the members that are down. If most of them have lost their disks, run kvorum recover on the machine of one.
       - {alertname: KvorumNoLeader, eval_time: 290s}
       - alertname: KvorumNoLeader
         eval_time: 400s
@@ -70,6 +70,26 @@ tests:
             exp_annotations:
               summary: a has no leader; it serves only serializable reads.
               action: If the other members have a leader, check this member's network. Otherwise check that a majority is running.
+
+  - name: one member waits on an empty disk, then two
+    interval: 10s
+    input_series:
+      - {series: 'up{job="raft-kv-store", instance="a"}', values: 1x90}
+      - {series: 'up{job="raft-kv-store", instance="b"}', values: 1x90}
+      - {series: 'up{job="raft-kv-store", instance="c"}', values: 1x90}
+      - {series: 'kvorum_voters{job="raft-kv-store", instance="a"}', values: 3x90}
+      - {series: 'etcd_server_has_leader{job="raft-kv-store", instance="a"}', values: 1x30 0x60}
+      - {series: 'etcd_server_has_leader{job="raft-kv-store", instance="b"}', values: 1x30 0x60}
+      - {series: 'etcd_server_has_leader{job="raft-kv-store", instance="c"}', values: 1x12 0x78}
+    alert_rule_test:
+      - {alertname: KvorumQuorumLost, eval_time: 290s}
+      - alertname: KvorumQuorumLost
+        eval_time: 400s
+        exp_alerts:
+          - exp_labels: {job: raft-kv-store, severity: critical}
+            exp_annotations:
+              summary: Half or more of the members are down or have no leader (quorum loss); writes and linearizable reads fail.
+              action: Start the members that are down. If most of them have lost their disks, run kvorum recover on the machine of one.
 
   - name: two pods cannot be scheduled, and so are no targets any more
     interval: 10s
@@ -84,8 +104,8 @@ tests:
         exp_alerts:
           - exp_labels: {job: raft-kv-store, severity: critical}
             exp_annotations:
-              summary: Half or more of the members are down (quorum loss); writes and linearizable reads fail.
-              action: Restart the members. If most of them have lost their disks, run kvorum recover on the machine of one.
+              summary: Half or more of the members are down or have no leader (quorum loss); writes and linearizable reads fail.
+              action: Start the members that are down. If most of them have lost their disks, run kvorum recover on the machine of one.
 
   - name: leaders come and go
     interval: 10s
