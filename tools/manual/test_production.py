@@ -2,7 +2,7 @@
 
 tools/manual/run starts this as root, with its own network and mounts.
 This process is the workstation and the S3 service. The folder `site` has the three machines, and stand-ins for ssh,
-scp and systemctl. Everything else is real: the addresses, TLS, the user kvorum and the permissions of its files.
+scp, runuser and systemctl. Everything else is real: the addresses, TLS, the user kvorum and the permissions of its files.
 """
 
 import json
@@ -91,6 +91,10 @@ class Production(unittest.TestCase):
         self.assertNotIn("backup-unverified", "".join(terminal.outputs))
 
         # What the page says beside its commands.
+        secrets = "cat certs/* *.password backup.key | sha256sum"
+        before = terminal.run(secrets).output
+        terminal.run(blocks(CHECKOUT / "docs/operations/production.md")[0].text)
+        terminal.expect(secrets, before)
         terminal.expect("kvorum auth status", "authentication is on…")
         without_certificate = "kvorum get shop/drill --endpoints 10.0.0.1:2379 --cacert certs/ca.crt"
         terminal.expect(without_certificate, "error: …certificate…")
@@ -109,6 +113,7 @@ class Production(unittest.TestCase):
         self.lose_one_member()
         self.lose_the_quorum()
         self.return_to_an_earlier_time()
+        self.roll_back_a_finished_upgrade()
 
     def use_the_settings_of_a_member(self):
         a = self.machines[0]
@@ -176,6 +181,19 @@ class Production(unittest.TestCase):
         self.expect_value("hello")
         follow(self.machines[0], "operations/backup.md", "Verify the backup")
 
+    def roll_back_a_finished_upgrade(self):
+        """The binary stays, but the settings get `initial-cluster`, which the Production page of 0.5.0 writes."""
+        set_aside, restore = blocks(CHECKOUT / "docs/operations/upgrade.md", "Roll back")
+        self.workstation.expect("kvorum snapshot save ~/before-upgrade.snapshot", "…")
+        self.workstation.expect("kvorum put shop/drill after-the-snapshot --timeout 60s", "OK")
+        for machine in self.machines:
+            edits = "s/^discover/initial-cluster/; s,backups/prod,backups/second,"
+            machine.expect(f"sed -i '{edits}' /etc/kvorum/kvorum.toml", "")
+            machine.follow(set_aside)
+        self.machines[0].expect(restore.text.replace("/root/", f"{self.work}/"), "…")
+        self.start_all()
+        self.expect_value("hello")
+
     def start_all(self):
         for machine in self.machines:
             machine.start()
@@ -186,7 +204,7 @@ class Production(unittest.TestCase):
         """Returns when the backup has the value."""
         written = self.workstation.run(f"kvorum put shop/drill {value} -o json --timeout 60s")
         revision = json.loads(written.output.strip().splitlines()[-1])["revision"]
-        self.workstation.expect('kvorum backup list "$backup"', f"…\nkept … to revision {revision} (…\n…")
+        self.workstation.expect("kvorum backup list s3://backups/prod", f"…\nkept … to revision {revision} (…\n…")
 
     def expect_value(self, value):
         """Each member has the value, and the users still apply."""
