@@ -228,7 +228,7 @@ fn doubt_other_backups(options: &MemberOptions, survey: &Survey, plan: &mut Plan
     for (location, members) in members_by_location {
         plan.doubt(&format!(
             "the backup of {} in {location} is not in this member's settings, and may have newer writes; compare it with \
-             `kvorum backup list`, or give all members the same backup-to",
+             `kvorum backup list` on one of those machines, or give all members the same backup-to",
             list(members)
         ));
     }
