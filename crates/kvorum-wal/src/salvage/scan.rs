@@ -75,6 +75,15 @@ pub fn scan<D: Disk>(
     {
         return Err(end_is_lost());
     }
+
+    // A durable purge or reset releases the oldest segments. If no valid frame explains their absence, it may have followed the end.
+    let oldest = files.iter().filter_map(|file| segment_number(&file.name)).min();
+    if let Some(oldest) = oldest.and_then(|number| candidates.get(&number))
+        && let First::Valid(_, head) = &oldest.first
+        && suffix.needs_entries_before(head.next_index)
+    {
+        return Err(end_is_lost());
+    }
     Ok(Scanned {
         suffix,
         last_segment,

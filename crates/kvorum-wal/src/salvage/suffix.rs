@@ -28,6 +28,8 @@ pub struct Suffix<F> {
     has_hard_state: bool,
     /// The newest base in any valid frame, also before the suffix.
     base: Base,
+    /// Whether `base` comes from the suffix.
+    has_base: bool,
     /// The highest term of an entry in any valid frame.
     entry_term: u64,
     commit_mark: u64,
@@ -57,6 +59,7 @@ impl<F> Suffix<F> {
             hard_state: HardState::default(),
             has_hard_state: false,
             base: Base::default(),
+            has_base: false,
             entry_term: 0,
             commit_mark: 0,
         }
@@ -68,6 +71,7 @@ impl<F> Suffix<F> {
         self.extent = None;
         self.index = Index::new();
         self.has_hard_state = false;
+        self.has_base = false;
     }
 
     /// Adds the next frame. Valid frames that contradict each other are an error, because bad bits do not explain them.
@@ -82,17 +86,17 @@ impl<F> Suffix<F> {
                 Record::Head(head) => {
                     self.continue_at(head.next_index)?;
                     self.set_hard_state(head.hard_state);
-                    self.base = head.base;
+                    self.set_base(head.base);
                 }
                 Record::HardState(hard_state) => self.set_hard_state(hard_state),
-                Record::Purge(base) => self.base = base,
+                Record::Purge(base) => self.set_base(base),
                 Record::Reset(base) => {
                     self.extent = None;
                     self.continue_at(base.index + 1)?;
                     changes.push(Change::Reset {
                         base_index: base.index,
                     });
-                    self.base = base;
+                    self.set_base(base);
                 }
                 Record::Truncate(0) => return Err("a truncation begins at entry 0"),
                 Record::Truncate(from) => {
@@ -122,6 +126,17 @@ impl<F> Suffix<F> {
     fn set_hard_state(&mut self, hard_state: HardState) {
         self.hard_state = hard_state;
         self.has_hard_state = true;
+    }
+
+    fn set_base(&mut self, base: Base) {
+        self.base = base;
+        self.has_base = true;
+    }
+
+    /// Whether the suffix proves that the log still has entries from earlier frames below this index.
+    pub fn needs_entries_before(&self, index: u64) -> bool {
+        let first = self.base.index + 1;
+        self.has_base && first < index && self.extent.is_some_and(|extent| first < extent.first)
     }
 
     /// Notes that the next entry of the log has the index `next`.

@@ -186,6 +186,34 @@ fn damaged_headers_first_frames_and_missing_segments_are_dropped() {
 }
 
 #[test]
+fn a_damaged_last_frame_that_released_segments_is_no_torn_tail() {
+    let stored = base(9, 1);
+    let log_with = |later: Option<Write>| {
+        let reset = Write {
+            reset: Some(stored.clone()),
+            ..committed(10, 1)
+        };
+        let earlier = [vote(1, 7)]
+            .into_iter()
+            .chain((1..=9).map(|index| committed(index, 1)));
+        log_of(earlier.chain([reset]).chain(later))
+    };
+    let reset_at = 5 * PAGE;
+    for offset in [reset_at + 26, reset_at + 70] {
+        let disk = log_with(None);
+        assert!(disk.rot(&segment(2), offset, 1));
+        assert!(open(&disk).unwrap_err().to_string().contains("it is missing"));
+        assert!(salvaged(&disk, &stored).unwrap_err().contains("newest entries"));
+
+        // A later frame shows where the log ends.
+        let disk = log_with(Some(committed(11, 1)));
+        let expected = content_after(&disk, &base(10, 1));
+        assert!(disk.rot(&segment(2), offset, 1));
+        assert_eq!(salvaged(&disk, &base(10, 1)), Ok(expected));
+    }
+}
+
+#[test]
 fn a_crash_or_read_error_at_any_point_loses_nothing() {
     let intact = plain_log(20);
     let damaged = with_lost_write(&intact, 1);
@@ -250,14 +278,22 @@ fn random_damage_never_changes_a_vote_or_an_entry() {
         let files = intact.list(dir()).unwrap();
         let mut random = Random::new(seed);
         for _ in 0..20 {
-            let disk = intact.fork();
+            let mut disk = intact.fork();
             for _ in 0..random.between(1, 3) {
                 let path = dir().join(&random.pick(&files).name);
                 let offset = random.below(8) * PAGE + random.below(100);
                 // Damage to the last frame looks like a torn tail, with or without other damage.
                 let alone = intact.fork();
                 alone.rot(&path, offset, 4);
-                if open(&alone).is_err() || path.ends_with("vote") {
+                let error = open(&alone).err().map(|error| error.to_string());
+                // A released or shortened segment may still reveal it, but further damage could destroy that evidence.
+                let is_indirect =
+                    |error: &String| error.contains("it is missing") || error.contains("has only");
+                if error.as_ref().is_some_and(is_indirect) {
+                    disk = alone;
+                    break;
+                }
+                if error.is_some() || path.ends_with("vote") {
                     disk.rot(&path, offset, 4);
                 }
             }
