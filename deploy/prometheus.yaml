@@ -61,10 +61,11 @@ data:
         rules:
           - alert: KvorumQuorumLost
             # A member that has lost its disk is up again while it waits for the recovery.
+            # The earlier number of voters counts only if no member reports one, because the cluster may have shrunk.
             expr: |
               (sum by (job) (up{job=~".+"} unless on (job, instance) etcd_server_has_leader{job=~".+"} == 0)
                   or 0 * max by (job) (last_over_time(kvorum_voters{job=~".+"}[1d])))
-                <= max by (job) (last_over_time(kvorum_voters{job=~".+"}[1d])) / 2
+                <= (max by (job) (kvorum_voters{job=~".+"}) or max by (job) (last_over_time(kvorum_voters{job=~".+"}[1d]))) / 2
             for: 30s
             labels:
               severity: critical

@@ -91,6 +91,19 @@ tests:
               summary: Half or more of the members are down or have no leader (quorum loss); writes and linearizable reads fail.
               action: Start the members that are down. If most of them have lost their disks, run kvorum recover on the machine of one.
 
+  - name: the survivor is recovered without two lost machines
+    interval: 10s
+    input_series:
+      - {series: 'up{job="raft-kv-store", instance="a"}', values: 1x90}
+      - {series: 'up{job="raft-kv-store", instance="b"}', values: 1x12 0x78}
+      - {series: 'up{job="raft-kv-store", instance="c"}', values: 1x12 0x78}
+      - {series: 'kvorum_voters{job="raft-kv-store", instance="a"}', values: 3x30 1x60}
+      - {series: 'kvorum_voters{job="raft-kv-store", instance="b"}', values: 3x12 stale}
+      - {series: 'kvorum_voters{job="raft-kv-store", instance="c"}', values: 3x12 stale}
+      - {series: 'etcd_server_has_leader{job="raft-kv-store", instance="a"}', values: 1x12 0x17 1x60}
+    alert_rule_test:
+      - {alertname: KvorumQuorumLost, eval_time: 400s}
+
   - name: two pods cannot be scheduled, and so are no targets any more
     interval: 10s
     input_series:
