@@ -68,7 +68,7 @@ impl HttpService for Transport {
             if !is_for_bucket {
                 failure.text = format!(
                     "cannot get the credentials of a role: {failure}; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, for a \
-                     profile with `aws configure export-credentials --format env`"
+                     profile with `aws configure export-credentials --format env`; a service other than Amazon's also needs AWS_ENDPOINT_URL"
                 );
                 // A missing role is not a missing object.
                 if failure.kind == FailureKind::Missing {

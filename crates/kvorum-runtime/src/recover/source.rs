@@ -227,8 +227,8 @@ fn doubt_other_backups(options: &MemberOptions, survey: &Survey, plan: &mut Plan
     }
     for (location, members) in members_by_location {
         plan.doubt(&format!(
-            "the backup of {} in {location} is not in this member's settings, and may have newer writes; compare it with \
-             `kvorum backup list` on one of those machines, or give all members the same backup-to",
+            "the backup of {} in {location} is not in this member's settings, and may have newer writes; run \
+             `kvorum recover` on one of those machines, or give all members the same backup-to",
             list(members)
         ));
     }

@@ -247,7 +247,7 @@ impl Cluster<'_> {
         let (state, advice) = match self.wanted {
             Some(_) => (
                 "is stopped, hangs or waits for its cluster",
-                "If it runs, its log says what it is waiting for. If its data is lost, start it with an empty directory.",
+                "If it is stopped, start it. If it runs, its log says what it is waiting for. If its data is lost, start it with an empty directory.",
             ),
             None => (
                 "is stopped or hangs",
