@@ -58,6 +58,12 @@ pub fn is_initialized(dir: &Path) -> bool {
     matches!(identity, Ok(Some(identity)) if identity.started)
 }
 
+/// The UUID of the cluster whose data a directory contains, if it is known and readable. The member may be running.
+pub fn cluster_in(dir: &Path) -> Option<u128> {
+    let identity = Identity::load(&RealDisk, dir).ok()??;
+    Some(identity.cluster_uuid).filter(|uuid| *uuid != 0)
+}
+
 /// An open and locked data directory.
 pub(crate) struct Directory {
     pub(crate) disk: RealDisk,

@@ -38,8 +38,8 @@ pub use bootstrap::restore::{
     Fate, Progress, RestoreOptions, RestoreReport, Restored, SnapshotFormat, SnapshotStatus, SnapshotSummary,
     Source,
 };
-pub use directory::is_initialized;
 pub use directory::placement::find_data_dir;
+pub use directory::{cluster_in, is_initialized};
 pub use ending::{End, ServeError, StartError};
 #[allow(deprecated)]
 pub use kvorum_follow::FollowOptions;

@@ -100,6 +100,9 @@ struct VerifyArgs {
     /// Directory with space for the store [default: the system's temporary directory]
     #[arg(long, value_name = "DIR")]
     scratch: Option<PathBuf>,
+    /// Internal: the cluster of the member whose settings have supplied the location
+    #[arg(long, hide = true, value_name = "UUID")]
+    member_of: Option<u128>,
     #[command(flatten)]
     skip: SkipArgs,
     #[command(flatten)]
@@ -403,7 +406,33 @@ fn verify(args: &VerifyArgs) -> Result<(), Failure> {
         verify_predecessors(args, &archive, &options)
             .map_err(|failure| failure.context("the backup from before a recovery"))?;
     }
-    Ok(())
+    match args.at {
+        Some(_) => Ok(()),
+        None => verify_owner(args, &archive),
+    }
+}
+
+/// A caller who names no location asks about the backup of a cluster, so the intact backup of another one must not pass.
+fn verify_owner(args: &VerifyArgs, archive: &Archive) -> Result<(), Failure> {
+    let mut cluster = args.member_of;
+    if args.source.location.is_none() {
+        run_client(args.source.client.clone(), async {
+            let client = args.source.client.client(TIMEOUT)?;
+            client.accept_status_login();
+            let uuid = client.status().await?.cluster_uuid;
+            cluster = uuid[..].try_into().ok().map(u128::from_be_bytes);
+            Ok(())
+        })?;
+    }
+    // A member that was down during a recovery still has the data of a predecessor.
+    if cluster.is_none_or(|uuid| uuid == archive.uuid() || archive.predecessors().contains(&uuid)) {
+        return Ok(());
+    }
+    Err(Failure::error(format!(
+        "the backup in {} is intact, but it is that of another cluster, or of this one before a restore; `kvorum doctor` says how to \
+         back up the present data",
+        archive.location()
+    )))
 }
 
 /// Damage is not recorded here, because no new full backup of the members can repair it.

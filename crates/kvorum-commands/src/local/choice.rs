@@ -175,5 +175,10 @@ fn backup_words(line: &Line<'_>, member: &LocalMember) -> Result<Vec<OsString>, 
     {
         words.extend(["--backup-key-file".into(), key_file.into()]);
     }
+    if line.arg("member-of").is_some()
+        && let Some(cluster) = kvorum_runtime::cluster_in(&member.options.data_dir)
+    {
+        words.push(format!("--member-of={cluster}").into());
+    }
     Ok(words)
 }

@@ -128,8 +128,10 @@ pub(super) enum Backup {
     /// The member has not looked.
     #[default]
     Unknown,
-    /// The location is empty, cannot be reached, or is not set.
+    /// The location is empty, or is not set.
     NotFound,
+    /// The location cannot be read. That is no evidence against a bootstrap, but the operator must know before permitting one.
+    Unreadable,
     /// The backup of the cluster with this UUID.
     Of(u128),
 }

@@ -46,21 +46,30 @@ pub(super) fn need(options: &MemberOptions, survey: &Survey, request: &Request) 
         return Ok(());
     }
 
-    // If all disks were rolled back to before a recovery, only the backup knows of it.
+    // Only the backup knows if all disks were rolled back to before a recovery, or if an empty cluster took the place of a lost one.
     let location = &options.backup.to;
+    let clusters = survey.clusters();
     if !location.is_empty()
         && let Ok(archive) = source::open(options, location)
-        && archive
+    {
+        let (owner, from) = (short(archive.uuid()), word(location));
+        if archive
             .predecessors()
             .iter()
-            .any(|earlier| survey.clusters().contains(earlier))
-    {
-        return Err(format!(
-            "the cluster has a leader, but its backup shows that a recovery has replaced it with cluster {}; if that cluster no longer \
-             runs, get its data with `kvorum recover --from {}`",
-            short(archive.uuid()),
-            word(location)
-        ));
+            .any(|earlier| clusters.contains(earlier))
+        {
+            return Err(format!(
+                "the cluster has a leader, but its backup shows that a recovery has replaced it with cluster {owner}; if that cluster no longer \
+                 runs, get its data with `kvorum recover --from {from}`"
+            ));
+        }
+        if !clusters.contains(&archive.uuid()) && !survey.is_replaced(archive.uuid()) {
+            return Err(format!(
+                "the cluster has a leader, but {location} holds the backup of another cluster, {owner}; if this cluster was bootstrapped \
+                 by mistake after that one was lost, get the data back with `kvorum recover --from {from} --force`; in any case, \
+                 this cluster needs a new, empty backup-to"
+            ));
+        }
     }
     Err(
         "the cluster has a leader, so it needs no recovery; to go back to earlier data, give --at or --from"

@@ -113,11 +113,15 @@ async fn all_have(cluster: &Cluster, value: &str) {
     }
 }
 
-/// The command with the member's settings, which it gets from the environment, as in a container.
 fn recover(member: &Member, words: &str) -> Command {
+    with_settings(member, &format!("recover {words}"))
+}
+
+/// A command with the member's settings, which it gets from the environment, as in a container.
+fn with_settings(member: &Member, words: &str) -> Command {
     let config = member.log.with_extension("toml");
     std::fs::write(&config, format!("name = \"{}\"\n", member.name)).unwrap();
-    let mut command = command(["recover"].into_iter().chain(words.split_whitespace()));
+    let mut command = command(words.split_whitespace());
     command.arg("--config").arg(config);
     command.env("KVORUM_DATA_DIR", &member.data_dir);
     command.env("KVORUM_LISTEN_CLIENT", &member.client);

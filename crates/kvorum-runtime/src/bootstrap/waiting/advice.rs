@@ -1,11 +1,12 @@
 //! What a member that cannot start tells its operator: why, and what to do. No advice deletes data.
 
+use kvorum_node::discovery::Obstacle::{AllLost, NoPermission};
 use kvorum_node::shell::word;
 use kvorum_options::MemberOptions;
 
 use super::volume::Volume;
 use crate::bootstrap::discovery::{self, Discovery};
-use crate::bootstrap::evidence::{Answer, Evidence, Peer};
+use crate::bootstrap::evidence::{Answer, Backup, Evidence, Peer};
 use crate::bootstrap::initial::ASKING;
 use crate::bootstrap::join_failures::each_once;
 use crate::bootstrap::origin::{Obstacle, Refusal};
@@ -64,6 +65,12 @@ pub(super) fn advice(
                 .to_owned()
         }
         Obstacle::Objection(why) => why.clone(),
+        // The usual advice leads to an empty cluster, although the backup may have all the data.
+        Obstacle::Discovery(NoPermission | AllLost) if evidence.backup == Backup::Unreadable => format!(
+            "no member has data, and {} cannot be read, so it may hold a backup; repair the access to it (this member's log has the \
+             error); if a cluster existed, mount its data again, or restore it with `kvorum recover`",
+            options.backup.to
+        ),
         Obstacle::Discovery(obstacle) => {
             let standings = evidence.standings.as_deref().unwrap_or_default();
             discovery::advice::advice(obstacle, standings, discovery(), volume)

@@ -111,12 +111,12 @@ impl Waiting<'_, '_> {
         Ok(peers)
     }
 
-    /// A location that cannot be reached changes nothing: it is no evidence, and it does not take earlier evidence back.
+    /// A location that cannot be read does not take earlier evidence back.
     fn look_at_backup(&mut self, options: &MemberOptions) -> Result<Backup, StartError> {
         let earlier = match self.backup {
             Some((backup, at)) if at.elapsed() < BACKUP_PATIENCE => return Ok(backup),
             Some((backup, _)) => backup,
-            None => Backup::NotFound,
+            None => Backup::Unknown,
         };
         let Some(backup) = crate::backup::configure(options)? else {
             return Ok(Backup::NotFound);
@@ -128,9 +128,17 @@ impl Waiting<'_, '_> {
             .spawn(move || drop(sender.send(backup.location.owner())))
             .map_err(StartError::other)?;
         let answer = async { tokio::time::timeout(BACKUP_PATIENCE, answer).await };
-        let found = match self.context.unless_stopped(answer)? {
-            Ok(Ok(Ok(owner))) => owner.map_or(Backup::NotFound, Backup::Of),
-            _ => earlier,
+        let owner = match self.context.unless_stopped(answer)? {
+            Ok(Ok(owner)) => owner.map_err(|error| error.to_string()),
+            _ => Err(format!("no answer within {BACKUP_PATIENCE:?}")),
+        };
+        let found = match (owner, earlier) {
+            (Ok(owner), _) => owner.map_or(Backup::NotFound, Backup::Of),
+            (Err(_), Backup::Of(_) | Backup::Unreadable) => earlier,
+            (Err(why), Backup::Unknown | Backup::NotFound) => {
+                tracing::warn!("cannot tell whether {} holds a backup: {why}", options.backup.to);
+                Backup::Unreadable
+            }
         };
         self.backup = Some((found, Instant::now()));
         Ok(found)

@@ -4,6 +4,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
 
 use super::*;
 use crate::damage::{can_mount, with_mount};
+use crate::program::run;
 use crate::sites::{caught_up, fail_over, new_standby};
 
 /// A machine with the settings and the addresses of `original`, but with a disk of its own.
@@ -57,6 +58,47 @@ async fn survivor_without_the_backup_setting_warns_of_the_backup_of_its_peers() 
     let warning = format!("the backup of n1, n2 in {}", backup(&cluster).display());
     assert!(refused.stdout.contains(&warning), "{refused:?}");
     recovers(&cluster.members[1], "--dry-run", &["revision 3 from the backup"]).await;
+}
+
+#[tokio::test]
+async fn unreadable_backup_is_named_and_a_mistaken_bootstrap_is_undone() {
+    let mut cluster = running(2, Formation::Discover).await;
+    kill(&mut cluster.members).await;
+    lose_disks(&cluster.members);
+    for member in &mut cluster.members {
+        member
+            .settings
+            .retain(|setting| !setting.starts_with("--founded-file"));
+    }
+
+    // Not even root can read a link to itself.
+    let location = backup(&cluster);
+    let (owner, kept) = (
+        location.join("kvorum-backup.json"),
+        cluster.dir.path().join("kept"),
+    );
+    std::fs::rename(&owner, &kept).unwrap();
+    symlink(&owner, &owner).unwrap();
+    restart(&mut cluster.members).await;
+    for member in &cluster.members {
+        let advice = member.waits_with(&["cannot be read", "`kvorum recover`"]).await;
+        assert!(!advice.contains("cluster found"), "{advice}");
+    }
+
+    let host = &cluster.members[0];
+    run(&["cluster", "found", "--endpoints", &host.client]).await;
+    all_have(&cluster, "").await;
+    std::fs::rename(&kept, &owner).unwrap();
+    for verify in [
+        with_settings(host, "backup verify"),
+        command(["backup", "verify", "--endpoints", &host.client]),
+    ] {
+        Ran::of(verify).await.failed(1, &["that of another cluster"]);
+    }
+    let way_back = format!("--from {} --force", location.display());
+    refuses(host, "--yes", &way_back).await;
+    recovers(host, &format!("{way_back} --yes"), &["Recovered revision 2"]).await;
+    all_have(&cluster, "first").await;
 }
 
 #[tokio::test]
