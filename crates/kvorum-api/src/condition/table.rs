@@ -234,7 +234,8 @@ conditions! {
     /// The location of the backup does not hold this cluster's backup.
     BackupRefused => Row {
         name: "backup-refused",
-        advice: "Repair the location, or give all members a new one.",
+        advice: "Repair the location, or give all members a new one. If an empty cluster has taken the place of a lost one, first run \
+                 `kvorum recover` on a member's machine.",
         command: "kvorum backup list {backup}",
         ..Condition::BackupDamaged.row()
     },

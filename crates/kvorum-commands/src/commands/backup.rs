@@ -429,8 +429,7 @@ fn verify_owner(args: &VerifyArgs, archive: &Archive) -> Result<(), Failure> {
         return Ok(());
     }
     Err(Failure::error(format!(
-        "the backup in {} is intact, but it is that of another cluster, or of this one before a restore; `kvorum doctor` says how to \
-         back up the present data",
+        "the backup in {} is intact, but it is that of another cluster, or of this one before a restore; see `kvorum doctor`",
         archive.location()
     )))
 }

@@ -63,7 +63,8 @@ pub(super) fn need(options: &MemberOptions, survey: &Survey, request: &Request) 
                  runs, get its data with `kvorum recover --from {from}`"
             ));
         }
-        if !clusters.contains(&archive.uuid()) && !survey.is_replaced(archive.uuid()) {
+        // A recovered cluster was not bootstrapped, and following this advice twice would discard its writes.
+        if !clusters.contains(&archive.uuid()) && survey.decisions().next().is_none() {
             return Err(format!(
                 "the cluster has a leader, but {location} holds the backup of another cluster, {owner}; if this cluster was bootstrapped \
                  by mistake after that one was lost, get the data back with `kvorum recover --from {from} --force`; in any case, \

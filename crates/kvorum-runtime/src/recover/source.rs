@@ -113,10 +113,14 @@ impl Sources {
                 .map_err(|error| error.to_string())?
                 .is_some();
         }
+        // The backup of another cluster can be used after all, if the operator names it.
+        let is_named =
+            matches!(&request.from, Some(Given::Location(location)) if *location == options.backup.to);
+        let has_row = has_backup && (archive.is_ok() || !is_named);
         Ok(Sources {
             archive: archive.ok(),
             backed_up,
-            row: has_backup.then(|| survey.row("backup", &state)),
+            row: has_row.then(|| survey.row("backup", &state)),
             choice,
         })
     }

@@ -68,7 +68,8 @@ pub(super) fn advice(
         // The usual advice leads to an empty cluster, although the backup may have all the data.
         Obstacle::Discovery(NoPermission | AllLost) if evidence.backup == Backup::Unreadable => format!(
             "no member has data, and {} cannot be read, so it may hold a backup; repair the access to it (this member's log has the \
-             error); if a cluster existed, mount its data again, or restore it with `kvorum recover`",
+             error), and restart the members if that changes their credentials; if a cluster existed, mount its data again, \
+             or restore it with `kvorum recover`",
             options.backup.to
         ),
         Obstacle::Discovery(obstacle) => {

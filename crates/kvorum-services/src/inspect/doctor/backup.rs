@@ -94,7 +94,8 @@ pub(super) fn stale(reports: &[MemberReport]) -> Option<Finding> {
         ),
         false => (
             "The members cannot use its location.",
-            "Repair the location. The backup then resumes by itself.",
+            "Repair the location. The backup then resumes by itself. If you change the settings or their credentials, restart one \
+             member at a time.",
         ),
     };
     finding(
@@ -133,7 +134,7 @@ pub(super) fn failing(report: &MemberReport) -> Option<Finding> {
     let texts: [&str; 4] = [
         &format!("{} cannot back up to {}.", name(report), backup.location),
         &format!("It reports: {}.", backup.error),
-        "Check the location, the credentials and the key on this member.",
+        "Check the location, the credentials and the key on this member. Restart it if you have changed them.",
         &command("kvorum backup list", backup),
     ];
     finding("backup-failing", Warning, texts)

@@ -97,8 +97,10 @@ async fn unreadable_backup_is_named_and_a_mistaken_bootstrap_is_undone() {
     }
     let way_back = format!("--from {} --force", location.display());
     refuses(host, "--yes", &way_back).await;
-    recovers(host, &format!("{way_back} --yes"), &["Recovered revision 2"]).await;
+    let recovered = recovers(host, &format!("{way_back} --yes"), &["Recovered revision 2"]).await;
+    assert!(!recovered.stdout.contains("cannot be used"), "{recovered:?}");
     all_have(&cluster, "first").await;
+    refuses(host, "--yes", "needs no recovery").await;
 }
 
 #[tokio::test]
