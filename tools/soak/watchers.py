@@ -29,10 +29,12 @@ class Watcher(Client):
 
     def act(self) -> None:
         until = time.monotonic() + self.stay_s
+        # On a busy machine, the login alone can outlast the stay. A watcher that left then would fall behind for good.
+        known = self.referee.acknowledged
         self._stream = self.channel().stream("Watch.Watch")
         with closing(self._stream) as stream:
             stream.send({"create_request": below(self.prefix) | {"start_revision": self.revision + 1, "prev_kv": True}})
-            while time.monotonic() < until and not self.is_stopped.is_set():
+            while (time.monotonic() < until or self.revision <= known) and not self.is_stopped.is_set():
                 self._receive(stream)
         self.disconnect()
 
