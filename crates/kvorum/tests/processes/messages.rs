@@ -9,7 +9,12 @@ use crate::program::try_run;
 /// Crates that are not part of the program.
 const TOOLS: [&str; 4] = ["kvorum-check", "kvorum-fuzz", "kvorum-sim", "kvorum-testkit"];
 /// Flags that the program passes to itself, and that its help omits.
-const HIDDEN: [&str; 3] = ["--until-stdin-closes", "--started-as", "--keep-job"];
+const HIDDEN: [&str; 4] = [
+    "--until-stdin-closes",
+    "--started-as",
+    "--keep-job",
+    "--member-of",
+];
 
 /// The source files below `dir`, without those of tests and generated code.
 fn sources(dir: &Path, found: &mut Vec<PathBuf>) {
