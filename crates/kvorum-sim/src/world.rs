@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use kvorum_check::{Evidence, FinalState, History, KeyRange, Limits, Op, OpId, Outcome, Reply};
 use kvorum_node::Readiness;
+use kvorum_node::Upgrade;
 use kvorum_raft::{MemberId, Micros};
 
 use crate::bugs::Bug;
@@ -610,6 +611,9 @@ impl World {
         }
         if let Some(learner) = self.nemesis.forgotten(configuration) {
             return Some(format!("member {learner} was added to vote, and does not"));
+        }
+        if Upgrade::new(&machine.cluster(), configuration).can_finish() {
+            return Some("the upgrade is not finished".into());
         }
         if raft.status().last.index != machine.applied().1 {
             return Some(format!("leader {leader} has not applied its log"));

@@ -163,6 +163,8 @@ fn d_members_are_upgraded_one_at_a_time() {
 #[test]
 #[ignore = "a long round: .ci/run long"]
 fn d_members_are_upgraded_in_more_worlds() {
+    // In this world, the members agree before the upgrade has finished.
+    upgrade(58..=58);
     upgrade(2..=kvorum_testkit::scaled(8));
 }
 
