@@ -86,6 +86,9 @@ pub(crate) fn judge(status: &Status) -> Verdict {
     if wants_tls(status) {
         return Verdict::Refused;
     }
+    if was_not_processed(status) {
+        return Verdict::Retry;
+    }
     // This client created the status because the connection broke, for example because the server saw too many dropped
     // calls (`ResourceExhausted`). No code says anything about the request then.
     if std::error::Error::source(status).is_some() {
@@ -129,6 +132,23 @@ pub(crate) fn judge(status: &Status) -> Verdict {
     }
 }
 
+/// Whether the transport proves that no server has processed the request. That is common when a server closes its
+/// connections gracefully, as after a switchover or at a shutdown.
+fn was_not_processed(status: &Status) -> bool {
+    causes(status).any(|cause| {
+        if let Some(error) = cause.downcast_ref::<h2::Error>() {
+            // RFC 9113, 8.7. h2 reports a GOAWAY only to the streams above the last one that the server has accepted.
+            return match error.reason().filter(|_| error.is_remote()) {
+                Some(h2::Reason::NO_ERROR) => error.is_go_away(),
+                Some(h2::Reason::REFUSED_STREAM) => error.is_reset(),
+                _ => false,
+            };
+        }
+        // The request was still queued when its connection closed, or the channel could not reconnect for it.
+        cause.downcast_ref().is_some_and(hyper::Error::is_canceled) || cause.is::<tonic::ConnectError>()
+    })
+}
+
 /// Whether a change was refused because too few members run.
 pub(crate) fn is_want_of_members(status: &Status) -> bool {
     Reason::of(status) == Some(Reason::TooFewMembers)
@@ -161,8 +181,12 @@ pub(crate) fn describe(status: &Status) -> String {
 
 /// The deepest cause of a broken connection; `None` if a server answered.
 fn broken_by(status: &Status) -> Option<String> {
-    let causes = std::iter::successors(std::error::Error::source(status), |error| error.source());
-    causes.last().map(ToString::to_string)
+    causes(status).last().map(ToString::to_string)
+}
+
+/// The errors of the transport that have led to a status, the deepest one last.
+fn causes(status: &Status) -> impl Iterator<Item = &(dyn std::error::Error + 'static)> {
+    std::iter::successors(std::error::Error::source(status), |error| error.source())
 }
 
 /// Whether a server closed the connection because the client used plaintext. Nothing was executed.
