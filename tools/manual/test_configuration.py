@@ -14,6 +14,8 @@ class Configuration(unittest.TestCase):
         home = Path(self.enterContext(tempfile.TemporaryDirectory()))
         terminal = Terminal(home, {"PATH": os.environ["PATH"], "HOME": str(home)})
         self.addCleanup(terminal.close)
+        # The page redirects the errors of its background commands, which would explain a mismatch.
+        self.addCleanup(terminal.run, "tail -n 20 ./*.log")
         # After a mismatch, the page's member and program are still running.
         self.addCleanup(terminal.run, "jobs -p | xargs -r kill; wait")
 
