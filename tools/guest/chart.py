@@ -118,13 +118,19 @@ def load(node: Node) -> list[Pod]:
 
     members = settle(node, 3)
     for member in members:
-        events = dict(line.split() for line in node.guest.run(f"cat {cgroup(member)}/memory.events").splitlines())
+        events = memory_events(node, member)
         # The page cache counts too, so the kernel must have reclaimed memory at the limit.
         require(events["max"] != "0", f"the load has not brought {member.name} to its memory limit")
         require(events["oom"] == "0", f"{member.name} has run out of memory: {events}")
         peak_kib = int(node.guest.run(f"grep VmHWM {process(member)}/status").split()[1])
         node.part.report(f"{member.name} had at most {peak_kib // 1024} MiB resident")
     return members
+
+
+def memory_events(node: Node, member: Pod) -> dict[str, str]:
+    """Returns the pod's counters, which include the container's. The pod has the same limit, and may reach it first."""
+    pod_cgroup = f"/sys/fs/cgroup$(cut -d: -f3 {process(member)}/cgroup)/.."
+    return dict(line.split() for line in node.guest.run(f"cat {pod_cgroup}/memory.events").splitlines())
 
 
 def helm(node: Node, verb: str, values: str) -> None:
