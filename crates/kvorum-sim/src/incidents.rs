@@ -278,6 +278,15 @@ impl Env {
             .is_some_and(|course| course.incident == incident && course.struck_at.is_some())
     }
 
+    /// Whether a connection across a partition is refused, instead of getting no answer.
+    pub(crate) fn firewall_refuses(&mut self) -> bool {
+        match self.incident {
+            // Refused followers elect a new leader at once (EL15), which would be before the callers leave.
+            Some(course) => course.incident != Incident::CallersLeave,
+            None => self.random.one_in(8),
+        }
+    }
+
     /// A member leads `term`.
     pub(crate) fn note_leader(&mut self, term: Term) {
         if let Some(course) = &mut self.incident

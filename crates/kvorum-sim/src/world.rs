@@ -376,9 +376,7 @@ impl World {
                     None => env.stranger_called(host, &call),
                 },
                 // A firewall refuses in the name of a member that runs.
-                Some(_) if env.incident.is_some() || env.random.one_in(8) => {
-                    env.reply(call.from, &call, Response::Closed)
-                }
+                Some(_) if env.firewall_refuses() => env.reply(call.from, &call, Response::Closed),
                 _ => env.send_again(call.until, Event::Call(call)),
             },
             Event::Response { from, to, until, .. } if env.net.is_cut(from, to) => {
