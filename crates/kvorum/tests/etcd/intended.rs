@@ -22,8 +22,8 @@ pub fn differs(txn: &TxnRequest) -> bool {
     (has_open_delete(txn) && has_put(txn)) || nested_delete_after_put(txn)
 }
 
-/// Whether both refuse a transaction that has several faults, for another one each: operations without content and
-/// unknown sort options kvorum finds first, wherever they stand.
+/// Whether both refuse a transaction that has several faults, but name different ones. kvorum finds empty operations,
+/// reads without a key and unknown sort options first, because it rejects them while it converts the request.
 pub fn other_fault(request: &Request, ours: &Answer, theirs: &Answer) -> bool {
     let is_invalid = |answer: &Answer| matches!(answer, Answer::Refused(Code::InvalidArgument, _));
     let unreadable = |op: &Option<Op>| match op {
@@ -33,7 +33,31 @@ pub fn other_fault(request: &Request, ours: &Answer, theirs: &Answer) -> bool {
         }
         Some(_) => false,
     };
-    matches!(request, Request::Txn(txn) if any(txn, &unreadable)) && is_invalid(ours) && is_invalid(theirs)
+    let is_keyless = |op: &Option<Op>| matches!(op, Some(Op::RequestRange(range)) if range.key.is_empty());
+    let Request::Txn(txn) = request else {
+        return false;
+    };
+    let is_found_first =
+        any(txn, &unreadable) || (any(txn, &is_keyless) && *ours == invalid("key is not provided"));
+    is_found_first && is_invalid(ours) && is_invalid(theirs)
+}
+
+/// Whether only kvorum demands a user for a transaction that consists of empty nested transactions. It becomes a log
+/// entry, which an anonymous client must not cause. etcd checks the caller once for each key, so it checks nothing here.
+pub fn anonymous_entry(txn: &TxnRequest, ours: &Answer, theirs: &Answer) -> bool {
+    ops(txn).next().is_some()
+        && names_no_key(txn)
+        && *ours == invalid("user name is empty")
+        && matches!(theirs, Answer::Txn(_))
+}
+
+fn names_no_key(txn: &TxnRequest) -> bool {
+    txn.compare.is_empty()
+        && ops(txn).all(|op| matches!(&op.request, Some(Op::RequestTxn(nested)) if names_no_key(nested)))
+}
+
+fn invalid(text: &str) -> Answer {
+    Answer::Refused(Code::InvalidArgument, format!("etcdserver: {text}"))
 }
 
 fn ops(txn: &TxnRequest) -> impl Iterator<Item = &RequestOp> {
@@ -210,6 +234,12 @@ async fn intended_differences_are_still_there() {
         let answer = theirs.call(0, request, None).await;
         assert!(!matches!(answer, Answer::Refused(..)), "{reason}: {answer:?}");
     }
+    // This transaction has too many operations, and they have no key.
+    let request = txn(vec![op(Op::RequestRange(etcd::RangeRequest::default())); 129]);
+    let our_fault = ours.call(0, request.clone(), None).await;
+    let their_fault = theirs.call(0, request.clone(), None).await;
+    assert_eq!(their_fault, invalid("too many operations in txn request"));
+    assert!(other_fault(&request, &our_fault, &their_fault), "{our_fault:?}");
     // In progress messages -1 stands for all watchers of a stream, in refusals for none: it is nobody's ID.
     let request = etcd::WatchCreateRequest {
         key: "k".into(),

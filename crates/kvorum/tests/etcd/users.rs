@@ -13,6 +13,7 @@ use tonic::Code;
 
 use crate::call::{Answer, Request, Server};
 use crate::cluster::Cluster;
+use crate::intended;
 use crate::reference::Reference;
 
 /// Steps of a run.
@@ -332,6 +333,7 @@ fn is_intended(request: &Request, ours: &Answer, theirs: &Answer) -> bool {
         Request::AuthStatus(_) => {
             matches!(ours, Answer::AuthStatus(_)) && matches!(theirs, Answer::Refused(..))
         }
+        Request::Txn(txn) => intended::anonymous_entry(txn, ours, theirs),
         _ => false,
     }
 }
@@ -407,4 +409,23 @@ async fn users_get_the_same_answers() {
         "again with KVORUM_DIFF_SEED={seed}:\n{}",
         differences.join("\n")
     );
+}
+
+#[tokio::test]
+#[ignore = "needs the reference: tools/etcd-diff/run"]
+async fn nested_transaction_without_keys_needs_a_user() {
+    let (mut pair, _cluster, _reference) = Pair::with(1).await;
+    pair.enable().await;
+    let request = Request::Txn(etcd::TxnRequest {
+        success: vec![RequestOp {
+            request: Some(Op::RequestTxn(etcd::TxnRequest::default())),
+        }],
+        ..Default::default()
+    });
+
+    let (ours, theirs) = pair.call(0, "nobody", &request).await;
+    assert!(is_intended(&request, &ours, &theirs), "{ours:?}, {theirs:?}");
+    let (ours, theirs) = pair.call(0, "root", &request).await;
+    assert!(matches!(ours, Answer::Txn(_)), "{ours:?}");
+    assert_eq!(ours, theirs);
 }
