@@ -154,11 +154,15 @@ impl Node {
                 return;
             }
             let time_ms = self.clock.time_ms(context.now);
+            let waiting = self.writes.gathered.len();
             self.gather_wall_clock(time_ms, context.now);
             let (mut sources, mut commands, mut bytes) = (Vec::new(), Vec::new(), 0);
             while let Some(next) = self.writes.gathered.front() {
                 bytes += next.bytes();
-                if bytes > self.options.batch_bytes_max && !commands.is_empty() {
+                // The first writes join the wall clock at any size. A refusal makes the clock due again, so an
+                // overloaded leader would otherwise propose it alone forever.
+                let has_taken_writes = self.writes.gathered.len() < waiting;
+                if bytes > self.options.batch_bytes_max && has_taken_writes {
                     break;
                 }
                 let Some(next) = self.take_fitting(context) else {
@@ -191,6 +195,10 @@ impl Node {
                     }
                 }
             }
+            assert!(
+                self.writes.gathered.len() < waiting || self.deletions.is_measuring(),
+                "each batch shortens the queue of gathered writes"
+            );
             if commands.is_empty() {
                 continue;
             }

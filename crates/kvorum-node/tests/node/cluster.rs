@@ -6,7 +6,7 @@ use kvorum_model::{Command, LogEntry, Origin};
 use kvorum_mvcc::MemStore;
 use kvorum_node::{
     AdminRequest, ApplyDriver, Effect, Input, LeaseAsk, LeaseCall, Node, PeerMessage, Proposal, ReadFailure,
-    ReadRequest,
+    ReadRequest, WriteFailure,
 };
 use kvorum_raft::{Entry, Micros};
 
@@ -41,12 +41,14 @@ impl Member {
 
 pub struct Cluster {
     pub members: [Member; 3],
-    now: Micros,
+    pub now: Micros,
     next_id: u64,
     /// Successful answers to reads, lease calls and administrators.
     pub answers: usize,
     /// Reads and lease calls that have reached their deadline.
     pub timeouts: usize,
+    /// The callers' writes that were refused because of overload.
+    pub overloaded: usize,
     /// How long each message travels.
     pub latency: Micros,
     /// Selects the messages that never arrive.
@@ -68,6 +70,7 @@ impl Cluster {
             next_id: 0,
             answers: 0,
             timeouts: 0,
+            overloaded: 0,
             latency,
             loses: |_| false,
             in_flight: VecDeque::new(),
@@ -110,6 +113,10 @@ impl Cluster {
                     } => self.timeouts += 1,
                     Effect::LeasesDone(done) if done[0].1 == Err(ReadFailure::TimedOut) => self.timeouts += 1,
                     Effect::LeasesDone(done) => self.answers += usize::from(done[0].1.is_ok()),
+                    Effect::WritesFailed {
+                        seqs,
+                        why: WriteFailure::Overloaded,
+                    } => self.overloaded += seqs.len(),
                     _ => {}
                 }
             }
@@ -165,12 +172,18 @@ impl Cluster {
     }
 
     fn propose(&mut self, at: usize, command: Command) {
-        let proposal = Proposal {
+        self.propose_together(at, &LogEntry::new(Origin::default(), command.into()), 1);
+    }
+
+    /// Proposes `count` copies of an entry in one step.
+    pub fn propose_together(&mut self, at: usize, entry: &LogEntry, count: usize) {
+        let proposals = (0..count).map(|_| Proposal {
             seq: self.next_id(),
-            command: LogEntry::new(Origin::default(), command.into()).encode(),
+            command: entry.encode(),
             deadline: self.now + PATIENCE,
-        };
-        self.step(at, Input::Propose(vec![proposal]));
+        });
+        let input = Input::Propose(proposals.collect());
+        self.step(at, input);
     }
 
     /// A write that changes neither leases nor members.

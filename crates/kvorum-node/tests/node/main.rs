@@ -10,6 +10,7 @@ mod founding;
 mod idle;
 mod join_tokens;
 mod leases;
+mod overload;
 mod pacing;
 mod slow_links;
 mod upgrade;

@@ -1,0 +1,48 @@
+//! A leader that has reached its quota of uncommitted bytes (LG6).
+
+use kvorum_model::{Command, LogEntry, MemberRecord, Origin, PutRequest};
+
+use crate::cluster::{Cluster, SECOND};
+use crate::common::options;
+
+const WRITES_PER_BATCH: usize = 32;
+
+fn put(value_bytes: usize) -> LogEntry {
+    let request = PutRequest {
+        key: "k".into(),
+        value: vec![0; value_bytes].into(),
+        ..PutRequest::default()
+    };
+    LogEntry::new(Origin::default(), Command::Put(request).into())
+}
+
+/// Proposes writes that fill a batch to its last byte.
+fn write_full_batch(cluster: &mut Cluster) {
+    let entry_bytes = options(MemberRecord::default()).batch_bytes_max / WRITES_PER_BATCH;
+    let overhead = put(entry_bytes).encode().len() - entry_bytes;
+    cluster.propose_together(cluster.leader(), &put(entry_bytes - overhead), WRITES_PER_BATCH);
+}
+
+#[test]
+fn overloaded_leader_refuses_a_full_batch_while_the_wall_clock_is_due() {
+    let mut cluster = Cluster::new();
+    let leader = cluster.leader();
+    let last_index = |cluster: &Cluster| cluster.members[leader].node.raft().last().index;
+    cluster.loses = |_| true;
+    write_full_batch(&mut cluster);
+    let before = last_index(&cluster);
+
+    cluster.members[leader]
+        .node
+        .note_wall_clock(cluster.now, 1_000_000);
+    write_full_batch(&mut cluster);
+    assert_eq!(cluster.overloaded, WRITES_PER_BATCH);
+    assert_eq!(last_index(&cluster), before);
+
+    // Once the followers have caught up, the same writes are appended, together with the wall clock.
+    cluster.loses = |_| false;
+    cluster.pass(5 * SECOND);
+    write_full_batch(&mut cluster);
+    assert_eq!(cluster.overloaded, WRITES_PER_BATCH);
+    assert_eq!(last_index(&cluster), before + 1 + WRITES_PER_BATCH as u64);
+}
