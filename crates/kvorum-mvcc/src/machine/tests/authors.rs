@@ -5,7 +5,6 @@ use kvorum_model::{AuthCommand, Caller, DeleteRangeRequest, KeyRange, LeaseProof
 use super::auth::by;
 use super::site::{cluster, commit, compact_all, copy_of, copy_page, install, order, snapshot_for};
 use super::*;
-use crate::features::AUTHORS;
 use crate::inspect::{Inspector, Part, Scope, Span};
 use crate::site::{Feed, Order};
 use crate::{Author, FEATURE_LEVEL, SITES, SnapshotSink, Wanted};
@@ -164,7 +163,7 @@ fn live_version_keeps_its_author_after_a_compaction_a_snapshot_and_the_deletion_
 
 #[test]
 fn only_a_standby_from_level_8_on_gets_authors_from_snapshot_backlog_and_history() {
-    for level in [SITES, AUTHORS, FEATURE_LEVEL] {
+    for level in SITES..=FEATURE_LEVEL {
         let mut source = with_authentication(FEATURE_LEVEL);
         let mut standby = cluster(2, level);
         order(&mut standby, Order::Attach);

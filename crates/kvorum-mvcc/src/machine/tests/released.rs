@@ -19,12 +19,13 @@ use kvorum_store::Store;
 use super::*;
 use kvorum_testkit::Random;
 
-const LOGS: [&[u8]; 5] = [
+const LOGS: [&[u8]; 6] = [
     include_bytes!("level-1.log"),
     include_bytes!("level-4.log"),
     include_bytes!("level-6.log"),
     include_bytes!("level-7.log"),
     include_bytes!("level-8.log"),
+    include_bytes!("level-9.log"),
 ];
 const ENTRIES: u64 = 700;
 

@@ -586,7 +586,7 @@ fn standby_at_a_lower_level_gets_a_snapshot_without_newer_records() {
     source.store().write(batch).unwrap();
     commit(&mut source, Command::Compact(3));
 
-    for level in [SITES, crate::features::AUTHORS, FEATURE_LEVEL] {
+    for level in SITES..=FEATURE_LEVEL {
         let mut standby = cluster(3, level);
         order(&mut standby, Order::Attach);
         install(&mut standby, snapshot_for(&source, level));
