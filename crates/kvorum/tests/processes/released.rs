@@ -8,6 +8,7 @@
 //! From 0.4.0 on, later revisions spread versions and deletions over several tables and value files, `hashkv` is the hash of
 //! the whole history, and `standby` holds the directory of a standby that lacks the last write.
 //! From 0.5.0 on, revisions have authors, in tables and in the log, and old versions of `replaced/` are in history segments.
+//! From 0.6.0 on, `recovered` holds the directory and the backup of another cluster, which `kvorum recover` took back by one write.
 //! `tools/release/fixtures` writes all of these.
 
 use std::path::{Path, PathBuf};
@@ -60,6 +61,14 @@ fn unpack(version: &Path, to: &Path) {
         let file = std::fs::OpenOptions::new().write(true).open(&to).unwrap();
         file.set_len(bytes.parse().unwrap()).unwrap();
     }
+}
+
+/// Commands and members write to a backup, so they get a copy.
+async fn copy_backup(version: &Path, dir: &Path) -> PathBuf {
+    let mut copy = tokio::process::Command::new("cp");
+    copy.arg("-R").arg(version.join("backup")).arg(dir);
+    assert!(copy.status().await.unwrap().success());
+    dir.join("backup")
 }
 
 /// A running member with the directory of 0.2.0, below `dir`.
@@ -204,11 +213,7 @@ async fn released_backup_is_restored_whole() {
     for version in versions {
         let _turn = turn().await;
         let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-        // The commands may leave notes in a backup, so they get a copy.
-        let mut copy = tokio::process::Command::new("cp");
-        copy.arg("-R").arg(version.join("backup")).arg(dir.path());
-        assert!(copy.status().await.unwrap().success());
-        let backup = dir.path().join("backup");
+        let backup = copy_backup(&version, dir.path()).await;
         let key = version.join("backup-key");
         let source = [
             backup.to_str().unwrap(),
@@ -224,6 +229,64 @@ async fn released_backup_is_restored_whole() {
         wait_until_ready(&mut member).await;
         check_whole(&version, &member).await;
     }
+}
+
+#[tokio::test]
+async fn released_backup_is_restored_on_both_sides_of_a_recovery_and_continued() {
+    let mut recoveries: Vec<PathBuf> = versions()
+        .iter()
+        .map(|version| version.join("recovered"))
+        .collect();
+    recoveries.retain(|recovered| recovered.exists());
+    assert!(!recoveries.is_empty());
+    for recovered in recoveries {
+        let _turn = turn().await;
+        let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        let backup = copy_backup(&recovered, dir.path()).await.display().to_string();
+        let key = format!("--backup-key-file={}", recovered.join("backup-key").display());
+        run(&["backup", "verify", "--all", &backup, &key]).await;
+        let listed = run(&["backup", "list", &backup, &key]).await;
+        assert!(listed.contains("before a recovery"), "{listed}");
+
+        let predecessor = restored("predecessor", dir.path(), &[&backup, &key, "--at=3"]).await;
+        assert_eq!(value(&predecessor, "before").await, "discarded\n");
+        let successor = restored("successor", dir.path(), &[&backup, &key]).await;
+        assert_eq!(value(&successor, "before").await, "kept\n");
+        assert_eq!(value(&successor, "after").await, "recovered\n");
+
+        let mut member = Member::new("c", dir.path(), &["--backup-to", &backup, &key]);
+        unpack(&recovered, &member.data_dir);
+        member.start();
+        wait_until_ready(&mut member).await;
+        assert_eq!(value(&member, "after").await, "recovered\n");
+        member.client().put("after", "upgraded").await.unwrap();
+        let at = format!("--at={}", member.client().status().await.unwrap().revision);
+        crate::program::eventually("the backup has the write", crate::cluster::PATIENCE, async || {
+            let verified = try_run(&["backup", "verify", &backup, &key, &at]).await;
+            (verified.code == Some(0)).then_some(())
+        })
+        .await;
+    }
+}
+
+/// A running member with the state that these arguments of `kvorum restore` select.
+async fn restored(name: &str, dir: &Path, source: &[&str]) -> Member {
+    let mut member = Member::new(name, dir, &[]);
+    let restore = [
+        "restore",
+        "--name",
+        name,
+        "--data-dir",
+        member.data_dir.to_str().unwrap(),
+    ];
+    run(&[&restore[..], source].concat()).await;
+    member.start();
+    wait_until_ready(&mut member).await;
+    member
+}
+
+async fn value(member: &Member, key: &str) -> String {
+    run(&["get", key, "--endpoints", &member.client]).await
 }
 
 #[tokio::test]

@@ -1,6 +1,6 @@
 //! Members of a release are upgraded one at a time while clients write, go back, and are upgraded for good.
 //!
-//! `KVORUM_TEST_RELEASED` names the program of 0.5.0, 0.4.0, 0.3.0 or 0.2.0; `tools/release/build` builds them.
+//! `KVORUM_TEST_RELEASED` names the program of a release from 0.2.0 on; `tools/release/build` builds them.
 
 mod sites;
 
@@ -51,6 +51,7 @@ pub enum Release {
     V0_3,
     V0_4,
     V0_5,
+    V0_6,
 }
 
 /// The release that `KVORUM_TEST_RELEASED` names.
@@ -62,6 +63,7 @@ pub async fn release() -> Release {
         Some("0.3.0") => Release::V0_3,
         Some("0.4.0") => Release::V0_4,
         Some("0.5.0") => Release::V0_5,
+        Some("0.6.0") => Release::V0_6,
         _ => panic!("unknown release: {printed}"),
     }
 }
