@@ -241,6 +241,9 @@ impl From<Error> for Failure {
             Error::Unavailable { .. } if Reason::OnlyLocalReads.is_in(&message) => {
                 Failure::new(Code::Unavailable, message)
             }
+            Error::Unavailable { .. } if message.contains(kvorum_client::words::STILL_TRANSFERRING) => {
+                Failure::new(Code::Unavailable, message).advise("give a longer --timeout")
+            }
             Error::Unavailable { .. } => Failure::new(Code::Unavailable, message)
                 .advise("check --endpoints, and make sure that a majority of the members is running"),
             Error::Config(_) => Failure::usage(message),

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use kvorum_proto::EtcdError;
 use kvorum_proto::codec::{AnyMessage, Outgoing, decode};
 use prost::Message;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until};
 use tokio_stream::StreamExt;
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
@@ -26,6 +26,8 @@ use crate::login::Relogin;
 use crate::proto::v1;
 use crate::routing::{Access, Redirect, Route, needs_primary};
 use crate::session::{Admission, Permit};
+use crate::transfer::{MeteredChannel, Transfer, WINDOW_BYTES};
+use crate::words::STILL_TRANSFERRING;
 use crate::{Client, MESSAGE_BYTES_MAX};
 
 /// The metadata that names a write (see [`crate::session`]).
@@ -41,6 +43,8 @@ const BACKOFF_RESET: Duration = Duration::from_secs(10);
 
 /// If the last attempt has less time than this, its timeout does not count against the server.
 const REST: Duration = Duration::from_millis(500);
+/// Requests above this size can fill a narrow link, so that pings wait behind them.
+const UPLOAD_BYTES: usize = 16 << 10;
 
 /// A pause that doubles, with jitter, so that clients do not all retry at once.
 #[derive(Debug)]
@@ -103,6 +107,7 @@ pub(crate) struct Call {
     /// `/package.Service/Method`.
     path: &'static str,
     message: Outgoing,
+    message_bytes: usize,
     kind: Kind,
     /// The member answers without asking the others.
     is_local: bool,
@@ -128,6 +133,7 @@ impl Call {
     pub(crate) fn new(path: &'static str, message: impl Message + 'static) -> Self {
         Call {
             path,
+            message_bytes: message.encoded_len(),
             message: Outgoing::new(message),
             kind: Kind::Unary,
             is_local: false,
@@ -182,7 +188,11 @@ impl Call {
     }
 
     /// Sends it with this metadata. Returns the encoded answer.
-    pub(crate) async fn send(&self, channel: Channel, mut head: Request<()>) -> Result<Bytes, Status> {
+    pub(crate) async fn send(&self, channel: Channel, head: Request<()>) -> Result<Bytes, Status> {
+        self.send_metered(Transfer::begin().meter(channel), head).await
+    }
+
+    async fn send_metered(&self, channel: MeteredChannel, mut head: Request<()>) -> Result<Bytes, Status> {
         if self.is_local {
             let local = AsciiMetadataValue::from_static("local");
             head.metadata_mut().insert("kvorum-consistency", local);
@@ -259,7 +269,7 @@ impl Client {
         answer(self.read_until(Instant::now() + self.timeout, call).await?)
     }
 
-    /// The time limit of one attempt of a call that can be repeated.
+    /// How long the first attempt of a call that can be repeated may make no progress.
     fn patience_for(&self, call: &Call) -> Duration {
         match call.is_slow {
             true => self.timeout,
@@ -269,9 +279,8 @@ impl Client {
 
     async fn read_until(&self, deadline: Instant, call: &Call) -> Result<Bytes, Error> {
         let mut attempts = Attempts::new(self, Access::of(call.path, Access::Read), deadline);
-        let mut patience = self.patience_for(call);
+        let patience = self.patience_for(call);
         loop {
-            let began = Instant::now();
             match attempts.one(call, None, patience).await {
                 Ok(answer) => return Ok(answer),
                 Err(failure) if attempts.relogin(&failure).is_some() => {}
@@ -285,13 +294,7 @@ impl Client {
                 }) => {
                     return Err(rejected(&status));
                 }
-                Err(failure) => {
-                    // A server or proxy may give up a little before the time that the request states.
-                    if call.is_scan && failure.verdict == Verdict::Unknown && began.elapsed() > patience / 2 {
-                        patience = patience.saturating_mul(2);
-                    }
-                    attempts.pause(failure.message).await?;
-                }
+                Err(failure) => attempts.pause(failure.message).await?,
             }
         }
     }
@@ -574,6 +577,11 @@ fn is_own_timeout(status: &Status) -> bool {
         .any(|cause| cause.is::<tonic::TimeoutExpired>())
 }
 
+/// Whether an attempt has failed for lack of time. A server or proxy may give up a little before the limit that the request states.
+pub(crate) fn has_run_out(verdict: Verdict, began: Instant, limit: Duration) -> bool {
+    verdict == Verdict::Unknown && began.elapsed() > limit / 2
+}
+
 /// The attempts of one call.
 struct Attempts<'a> {
     client: &'a Client,
@@ -589,6 +597,10 @@ struct Attempts<'a> {
     /// another endpoint knows better.
     refused: Option<Status>,
     logins: usize,
+    /// How many attempts have run out of time.
+    timeouts: u32,
+    /// Whether an attempt has failed while its data was flowing.
+    was_interrupted: bool,
 }
 
 impl<'a> Attempts<'a> {
@@ -603,6 +615,8 @@ impl<'a> Attempts<'a> {
             in_this_round: 0,
             refused: None,
             logins: 0,
+            timeouts: 0,
+            was_interrupted: false,
         }
     }
 
@@ -615,14 +629,26 @@ impl<'a> Attempts<'a> {
         self.client.relogin(failure.status.as_ref()?.message())
     }
 
-    /// Makes one attempt and records its result.
+    /// Makes one attempt and records its result. It gets more than `patience` if earlier ones have run out of time.
     async fn one(
         &mut self,
         call: &Call,
         permit: Option<&Permit>,
-        at_most: Duration,
+        patience: Duration,
     ) -> Result<Bytes, Failure> {
+        let at_most = match call.is_scan {
+            true => patience.saturating_mul(2u32.saturating_pow(self.timeouts)),
+            false => self.client.grown(patience, self.timeouts as usize),
+        };
+        let began = Instant::now();
         let result = self.attempt(call, permit, at_most).await;
+        if result
+            .as_ref()
+            .is_err_and(|failure| has_run_out(failure.verdict, began, at_most))
+        {
+            self.timeouts += 1;
+        }
+
         let message = match &result {
             Err(failure)
                 if matches!(
@@ -686,12 +712,20 @@ impl<'a> Attempts<'a> {
         at_most: Duration,
     ) -> Result<Bytes, Failure> {
         let endpoint = self.client.inner.endpoints.at(route.position);
-        let channel = endpoint.channel(self.remaining().min(at_most)).await;
+        let silence_max = self.remaining().min(at_most);
+        let deadline = (!self.client.is_patient).then_some(self.deadline);
+        let step_time = || match deadline {
+            Some(deadline) => silence_max.min(deadline.saturating_duration_since(Instant::now())),
+            None => silence_max,
+        };
+
+        let channel = match self.timeouts > 0 && call.message_bytes > UPLOAD_BYTES {
+            true => endpoint.upload_channel(step_time()).await,
+            false => endpoint.channel(step_time()).await,
+        };
         let channel = channel.map_err(|why| Failure::unsent(why, Verdict::Elsewhere))?;
-        let wait = self.remaining().min(at_most);
         let mut head = route.request(());
-        head.set_timeout(wait);
-        if let Err(status) = self.client.sign(&channel, wait, &mut head).await {
+        if let Err(status) = self.client.sign(&channel, step_time(), &mut head).await {
             // The request itself was never sent.
             let verdict = match judge(&status) {
                 Verdict::Unknown => Verdict::Retry,
@@ -708,20 +742,32 @@ impl<'a> Attempts<'a> {
             let value = AsciiMetadataValue::try_from(permit.metadata()).expect("digits and a dash");
             head.metadata_mut().insert(SESSION_METADATA, value);
         }
-        let status = match timeout(wait, call.send(channel, head)).await {
-            Ok(Ok(answer)) => return Ok(answer),
-            Ok(Err(status)) if !is_own_timeout(&status) => status,
-            Ok(Err(_)) | Err(_) => {
-                endpoint.disconnect();
-                // A timeout after such a short wait proves nothing. The previous error tells more.
-                let said = self.said.take().filter(|_| wait < REST);
-                let message = said.unwrap_or(format!("{} did not answer within {wait:.1?}", endpoint.name));
-                return Err(Failure {
-                    verdict: Verdict::Unknown,
-                    message,
-                    status: None,
-                });
-            }
+        let wait = step_time();
+        self.state_timeout(call, wait, &mut head);
+
+        let transfer = Transfer::begin();
+        let sending = call.send_metered(transfer.meter(channel), head);
+        let refusal = match transfer.wait_for(sending, wait, deadline).await {
+            Some(Ok(answer)) => return Ok(answer),
+            Some(Err(status)) if !is_own_timeout(&status) => Some(status),
+            Some(Err(_)) | None => None,
+        };
+        self.was_interrupted |= transfer.is_flowing();
+        let Some(status) = refusal else {
+            endpoint.disconnect();
+            // A timeout after such a short wait proves nothing. The previous error tells more.
+            let said = self.said.take().filter(|_| wait < REST);
+            let is_cut_short =
+                transfer.is_flowing() && deadline.is_some() && self.remaining() < RETRY_TIME_MIN;
+            let message = match is_cut_short {
+                true => format!("{} {STILL_TRANSFERRING} when the timeout expired", endpoint.name),
+                false => said.unwrap_or(format!("{} did not answer within {wait:.1?}", endpoint.name)),
+            };
+            return Err(Failure {
+                verdict: Verdict::Unknown,
+                message,
+                status: None,
+            });
         };
         let verdict = judge(&status);
         let broken = std::error::Error::source(&status).is_some();
@@ -734,6 +780,22 @@ impl<'a> Attempts<'a> {
             message,
             status: Some(status),
         })
+    }
+
+    /// Tells the server how long the attempt waits, so that it can give its reason in time. gRPC libraries and proxies enforce
+    /// that time even while data flows, so a long transfer states the deadline of the whole call instead.
+    fn state_timeout(&self, call: &Call, wait: Duration, head: &mut Request<()>) {
+        if call.message_bytes <= WINDOW_BYTES && !self.was_interrupted {
+            return head.set_timeout(wait);
+        }
+        if !self.client.is_patient {
+            head.set_timeout(self.remaining());
+        }
+        if head.metadata().contains_key(SESSION_METADATA) {
+            // A member without a leader would hold the write for longer than the attempt waits, and leave its outcome unknown.
+            head.metadata_mut()
+                .insert("hasleader", AsciiMetadataValue::from_static("true"));
+        }
     }
 
     /// Whether this round has endpoints that were not tried yet.

@@ -39,6 +39,8 @@ pub(crate) struct Endpoint {
     /// Which of the host's addresses this is.
     rank: usize,
     connection: Shared<Channel, Unreachable>,
+    /// See [`Endpoint::upload_channel`].
+    uploads: Shared<Channel, Unreachable>,
 }
 
 /// Why there is no connection.
@@ -127,8 +129,6 @@ impl Endpoint {
             .expect("a version is a valid header")
             .connect_timeout(connect_timeout)
             .tcp_nodelay(true)
-            .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
-            .keep_alive_timeout(KEEPALIVE_TIMEOUT)
             .initial_stream_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW);
         Endpoint {
@@ -137,16 +137,39 @@ impl Endpoint {
             dialer,
             rank,
             connection: Shared::default(),
+            uploads: Shared::default(),
         }
     }
 
     /// The connection. Opens one if there is none. Concurrent callers share the attempt, which continues even if all of
     /// them give up: the next caller then finds the connection open.
     pub(crate) async fn channel(&self, at_most: Duration) -> Result<Channel, Unreachable> {
+        let with_pings = || {
+            self.transport
+                .clone()
+                .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
+                .keep_alive_timeout(KEEPALIVE_TIMEOUT)
+        };
+        self.connect(&self.connection, with_pings, at_most).await
+    }
+
+    /// A second connection, for large requests that have timed out before. It has no pings, because they would wait behind
+    /// the data and close the connection. So each of its requests needs a time limit.
+    pub(crate) async fn upload_channel(&self, at_most: Duration) -> Result<Channel, Unreachable> {
+        self.connect(&self.uploads, || self.transport.clone(), at_most)
+            .await
+    }
+
+    async fn connect(
+        &self,
+        connection: &Shared<Channel, Unreachable>,
+        transport: impl FnOnce() -> Transport,
+        at_most: Duration,
+    ) -> Result<Channel, Unreachable> {
         let connect = || {
             let opening = match self.dialer.clone() {
-                Some(dialer) => dialer.open(self.transport.clone(), self.rank),
-                None => open(self.transport.clone(), None),
+                Some(dialer) => dialer.open(transport(), self.rank),
+                None => open(transport(), None),
             };
             let name = self.name.clone();
             async move {
@@ -159,7 +182,7 @@ impl Endpoint {
                 })
             }
         };
-        match tokio::time::timeout(at_most, self.connection.get(connect)).await {
+        match tokio::time::timeout(at_most, connection.get(connect)).await {
             Ok(Some(connected)) => connected,
             Ok(None) | Err(_) => Err(self.silence()),
         }
@@ -173,9 +196,10 @@ impl Endpoint {
         }
     }
 
-    /// Forgets the connection, so that the next call makes a new one.
+    /// Forgets the connections, so that the next call makes a new one.
     pub(crate) fn disconnect(&self) {
         self.connection.forget();
+        self.uploads.forget();
     }
 }
 

@@ -257,7 +257,7 @@ impl Exporting {
             serializable: self.serializable,
             ..Default::default()
         };
-        let answer = self.client.range(request).await.map_err(Cut::Refused)?;
+        let answer = self.client.patient().range(request).await.map_err(Cut::Refused)?;
         if self.revision == 0 {
             self.revision = answer.header.as_ref().map_or(0, |header| header.revision);
         }

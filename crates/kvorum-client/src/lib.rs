@@ -113,6 +113,7 @@ mod settings;
 mod shared;
 mod site;
 mod snapshot;
+mod transfer;
 mod txn;
 mod updates;
 mod upgrade;
@@ -179,6 +180,8 @@ pub mod proto {
 const MESSAGE_BYTES_MAX: usize = 513 << 20;
 /// Longest time limit of [`Client::with_timeout`], so that a deadline cannot overflow.
 const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
+/// How often the time of an attempt doubles at most.
+const DOUBLINGS_MAX: usize = 4;
 
 /// How a [`Client`] behaves.
 #[derive(Clone, Debug)]
@@ -189,7 +192,8 @@ pub struct Options {
     pub endpoints: Vec<String>,
     /// Time limit of a call, over all attempts.
     pub timeout: Duration,
-    /// Time limit of one attempt if another one may follow. For a read of several keys, it doubles after each timeout.
+    /// How long an attempt may make no progress if another one may follow. Within a call, it doubles whenever a majority of
+    /// the endpoints has timed out. For a read of several keys, it doubles after each timeout.
     pub attempt_timeout: Duration,
     /// Send writes in sessions, so that they can be retried. Without, a lost answer is [`Error::Unknown`].
     pub sessions: bool,
@@ -215,6 +219,8 @@ pub struct Client {
     inner: Arc<Inner>,
     /// Time limit of a call through this handle.
     timeout: Duration,
+    /// See [`Client::patient`].
+    is_patient: bool,
 }
 
 #[derive(Debug)]
@@ -311,6 +317,7 @@ impl Client {
                 outage: Mutex::default(),
             }),
             timeout: options.timeout,
+            is_patient: false,
         })
     }
 
@@ -328,8 +335,19 @@ impl Client {
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Client {
         Client {
-            inner: self.inner.clone(),
             timeout: timeout.min(TIMEOUT_MAX),
+            ..self.clone()
+        }
+    }
+
+    /// A handle for work that has no caller with a deadline. Its time limit ends the retries of a call, but not an attempt that
+    /// makes progress.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn patient(&self) -> Client {
+        Client {
+            is_patient: true,
+            ..self.clone()
         }
     }
 
@@ -341,6 +359,13 @@ impl Client {
     /// Time limit of one attempt if another one may follow.
     fn attempt_timeout(&self) -> Duration {
         self.inner.attempt_timeout.min(self.timeout)
+    }
+
+    /// The time for an attempt after `timeouts` earlier ones have run out of it. A minority of the members may be frozen, and
+    /// must be left quickly. If a majority times out, the work itself probably takes longer.
+    fn grown(&self, patience: Duration, timeouts: usize) -> Duration {
+        let majority = self.inner.endpoints.round() / 2 + 1;
+        patience.saturating_mul(1 << (timeouts / majority).min(DOUBLINGS_MAX))
     }
 
     /// The endpoints as `host:port`, `https://host:port` or `unix://PATH`.

@@ -2,16 +2,19 @@
 //! server no longer accepts it.
 
 use std::fmt;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use kvorum_proto::codec::decode;
 use kvorum_proto::{EtcdError, Reason};
+use tokio::time::Instant;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
-use crate::call::Call;
+use crate::call::{Call, has_run_out};
+use crate::error::judge;
 use crate::proto::etcd;
 use crate::shared::Shared;
 use crate::{Client, Error};
@@ -55,6 +58,8 @@ pub(crate) struct Login {
     token: Shared<Option<Token>, Status>,
     /// See [`Client::accept_status_login`].
     accepts_status_token: AtomicBool,
+    /// How many logins have run out of time since the last successful one.
+    timeouts: Arc<AtomicUsize>,
 }
 
 impl Login {
@@ -63,18 +68,42 @@ impl Login {
             credentials,
             token: Shared::default(),
             accepts_status_token: AtomicBool::new(false),
+            timeouts: Arc::default(),
         }
     }
 
-    /// The token, if one is needed. Concurrent callers share the request for it.
-    async fn token(&self, channel: Channel, patience: Duration) -> Result<Option<Token>, Status> {
+    /// The token, if one is needed. Concurrent callers share the request for it. After timeouts, that request gets more
+    /// time than the caller waits, and a later attempt finds the token.
+    async fn token(
+        &self,
+        client: &Client,
+        channel: Channel,
+        patience: Duration,
+    ) -> Result<Option<Token>, Status> {
         let flag = self
             .accepts_status_token
             .load(Ordering::Relaxed)
             .then_some(STATUS_LOGIN_METADATA);
-        let token = self
-            .token
-            .get(|| authenticate(channel, self.credentials.clone(), flag, patience));
+        let token = self.token.get(|| {
+            let timeouts = self.timeouts.clone();
+            let first = patience.min(client.inner.attempt_timeout);
+            let limit = client
+                .grown(first, timeouts.load(Ordering::Relaxed))
+                .max(patience);
+            let login = authenticate(channel, self.credentials.clone(), flag, limit);
+            async move {
+                let began = Instant::now();
+                let result = login.await;
+                match &result {
+                    Ok(_) => timeouts.store(0, Ordering::Relaxed),
+                    Err(status) if has_run_out(judge(status), began, limit) => {
+                        timeouts.fetch_add(1, Ordering::Relaxed);
+                    }
+                    Err(_) => {}
+                }
+                result
+            }
+        });
         // The login of another call may have more time than this call.
         match tokio::time::timeout(patience.saturating_add(LOGIN_GRACE), token).await {
             Ok(Some(token)) => token,
@@ -198,7 +227,7 @@ impl Client {
         request: &mut Request<T>,
     ) -> Result<(), Status> {
         let token = match &self.inner.login {
-            Some(login) => login.token(channel.clone(), patience).await?,
+            Some(login) => login.token(self, channel.clone(), patience).await?,
             None => self.inner.token.clone(),
         };
         if let Some(token) = token {

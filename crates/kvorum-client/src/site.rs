@@ -12,6 +12,7 @@ use crate::endpoint::Unreachable;
 use crate::proto::v1::replication_client::ReplicationClient;
 use crate::proto::v1::{SiteBytes, SiteChangeRequest, SiteStatus, SiteStatusRequest};
 use crate::snapshot::failed;
+use crate::transfer::Transfer;
 use crate::{Client, Error};
 
 impl Client {
@@ -67,7 +68,8 @@ impl Client {
         request.metadata_mut().insert(STANDBY_LEVEL, feature_level.into());
         let signed = self.sign(&channel, self.attempt_timeout(), &mut request).await;
         signed.map_err(|status| failed(&status))?;
-        let mut client = ReplicationClient::new(channel);
+        let transfer = Transfer::begin();
+        let mut client = ReplicationClient::new(transfer.meter(channel));
         let open = async {
             match is_pull {
                 true => client.pull(request).await,
@@ -79,6 +81,7 @@ impl Client {
             .map_err(|_| silence(self.timeout))?;
         Ok(Pieces {
             stream: answer.map_err(|status| failed(&status))?.into_inner(),
+            transfer,
             patience: self.timeout,
         })
     }
@@ -89,14 +92,18 @@ impl Client {
 #[derive(Debug)]
 pub struct Pieces {
     stream: Streaming<SiteBytes>,
+    transfer: Transfer,
     patience: Duration,
 }
 
 impl Pieces {
     /// `None` after the last piece.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Error> {
-        let message = timeout(self.patience, self.stream.message()).await;
-        let piece = message.map_err(|_| silence(self.patience))?;
+        let message = self
+            .transfer
+            .wait_for(self.stream.message(), self.patience, None)
+            .await;
+        let piece = message.ok_or_else(|| silence(self.patience))?;
         Ok(piece.map_err(|status| failed(&status))?.map(|piece| piece.bytes))
     }
 }

@@ -148,7 +148,7 @@ impl Source for Following {
 impl Following {
     async fn update(&mut self) -> Result<Update, Error> {
         let Some(watcher) = &mut self.watcher else {
-            let (revision, records) = self.client.read_all(&self.range).await?;
+            let (revision, records) = self.client.patient().read_all(&self.range).await?;
             let (key, range_end) = self.range.clone();
             let options = WatchOptions {
                 key,

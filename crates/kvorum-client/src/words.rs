@@ -10,5 +10,7 @@ pub const BAD_ENDPOINT: &str = "endpoint";
 pub const NOT_CONNECTED: &str = "cannot connect";
 /// Begins the error for a call in plaintext to a port with TLS.
 pub const SPEAKS_TLS: &str = "the server speaks TLS";
+/// Part of the error for a call whose deadline has passed while data was flowing.
+pub const STILL_TRANSFERRING: &str = "was still transferring data";
 pub(crate) const LEASE_LOST: &str = "the lease is lost";
 pub(crate) const LOCK_LOST: &str = "the lock or leadership is lost";
