@@ -21,7 +21,7 @@ use kvorum_options::standby::StandbyOptions;
 use crate::continuity::Position;
 use crate::{Failure, promotion};
 
-/// The limit of a call that takes no longer in a large store.
+/// How long a call may make no progress, if it takes no longer in a large store.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// The limit of a hash.
 const LONG_TIMEOUT: Duration = Duration::from_secs(30 * 60);
@@ -73,7 +73,7 @@ pub(crate) fn connect_with(options: &StandbyOptions, attempt_timeout: Duration) 
             password: user.password.unwrap_or_default(),
         }),
     };
-    Client::over_tls(client, &options.tls)
+    Ok(Client::over_tls(client, &options.tls)?.patient())
 }
 
 /// The state of the source, read linearizably.

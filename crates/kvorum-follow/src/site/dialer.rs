@@ -1,6 +1,7 @@
 //! The calls to other sites.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -24,6 +25,8 @@ use crate::source::connect_with;
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// For a rehearsal, in which the source connects to this site and logs in.
 const REHEARSAL_TIMEOUT: Duration = Duration::from_secs(7);
+/// For a search after one in which no member has responded in time. On a slow disk, a login takes longer than [`TIMEOUT`].
+const SLOW_SEARCH_TIMEOUT: Duration = Duration::from_secs(7);
 /// How long the member that answered last is asked alone. It is far less than a read waits, so that reads leave a dead member.
 const HEAD_START: Duration = Duration::from_millis(300);
 
@@ -34,6 +37,8 @@ pub(crate) struct Dialer {
     members: Mutex<BTreeMap<String, Member>>,
     /// The URL at which [`Dialer::find`] has last succeeded.
     found: Mutex<Option<String>>,
+    /// Whether no member has responded to the last [`Dialer::find`].
+    was_silent: AtomicBool,
 }
 
 /// A member of another site.
@@ -75,6 +80,7 @@ impl Dialer {
             timeout: TIMEOUT,
             members: Mutex::default(),
             found: Mutex::default(),
+            was_silent: AtomicBool::new(false),
         }
     }
 
@@ -122,8 +128,13 @@ impl Dialer {
     }
 
     pub async fn call(&self, url: &str, call: Call) -> Result<Card, Unanswered> {
+        self.call_within(url, call, self.timeout).await
+    }
+
+    async fn call_within(&self, url: &str, call: Call, patience: Duration) -> Result<Card, Unanswered> {
         let fences = call.fences();
-        let member = self.member(url)?;
+        let mut member = self.member(url)?;
+        member.client = member.client.with_timeout(patience);
         // After a failure, the certificates are read again.
         member.ask(call).await.map_err(|error| {
             lock(&self.members).remove(url);
@@ -167,13 +178,17 @@ impl Dialer {
         check: impl Fn(&Card) -> Result<(), Failure>,
     ) -> Result<(Member, Card), Unanswered> {
         let urls = self.urls(advertised);
+        let patience = match self.was_silent.swap(false, Ordering::Relaxed) {
+            true => SLOW_SEARCH_TIMEOUT,
+            false => self.timeout,
+        };
         let last = lock(&self.found).clone();
         let favoured = urls.iter().position(|url| Some(url) == last.as_ref());
         let ask = |(at, url): (usize, _)| async move {
             if favoured.is_some_and(|favoured| favoured != at) {
                 tokio::time::sleep(HEAD_START).await;
             }
-            (at, self.call(url, Call::Describe).await)
+            (at, self.call_within(url, Call::Describe, patience).await)
         };
         let mut answers: FuturesUnordered<_> = urls.iter().map(String::as_str).enumerate().map(ask).collect();
         let mut failures = BTreeMap::new();
@@ -192,6 +207,8 @@ impl Dialer {
             failures.insert((std::cmp::Reverse(failure.kind), at), failure);
         }
         self.forget_found();
+        let is_silent = failures.values().all(|failure| failure.kind == Silence::Absent);
+        self.was_silent.store(is_silent, Ordering::Relaxed);
         Err(failures.into_values().next().unwrap_or_else(|| Unanswered {
             why: "no address of the primary is known; start this cluster's members with --standby-of"
                 .to_owned(),
