@@ -63,13 +63,45 @@ pub struct Answer {
     pub status: Result<StatusResponse, Error>,
 }
 
+/// How long a status request may take.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum TimeLimit {
+    /// The user's `--timeout`.
+    Total(Duration),
+    /// A default. Connecting, logging in and the request each get this time, so that a distant member does not pass for a dead one.
+    EachStep(Duration),
+}
+
+impl TimeLimit {
+    pub(crate) fn given_or(given: Option<Duration>, default: Duration) -> Self {
+        given.map_or(TimeLimit::EachStep(default), TimeLimit::Total)
+    }
+
+    fn client(self, identity: &Identity, endpoint: &str) -> Result<Client, Failure> {
+        let endpoints = vec![endpoint.to_owned()];
+        Ok(match self {
+            TimeLimit::Total(timeout) => identity.client(endpoints, timeout)?,
+            TimeLimit::EachStep(timeout) => identity.client(endpoints, timeout)?.patient(),
+        })
+    }
+}
+
 /// Requests the status of several servers concurrently. Results are in the same order as `endpoints`.
 pub async fn ask(
     endpoints: Vec<String>,
     identity: &Identity,
     timeout: Duration,
 ) -> Result<Vec<Answer>, Failure> {
-    let asked = ask_with_clients(endpoints, identity, timeout).await?;
+    ask_within(endpoints, identity, TimeLimit::EachStep(timeout)).await
+}
+
+/// [`ask`] with any kind of limit.
+pub(crate) async fn ask_within(
+    endpoints: Vec<String>,
+    identity: &Identity,
+    limit: TimeLimit,
+) -> Result<Vec<Answer>, Failure> {
+    let asked = ask_with_clients(endpoints, identity, limit).await?;
     Ok(asked.into_iter().map(|(answer, _)| answer).collect())
 }
 
@@ -77,7 +109,7 @@ pub async fn ask(
 pub(crate) async fn ask_with_clients(
     endpoints: Vec<String>,
     identity: &Identity,
-    timeout: Duration,
+    limit: TimeLimit,
 ) -> Result<Vec<(Answer, Client)>, Failure> {
     let nobody = identity.credentials.as_ref().map(|_| Identity {
         credentials: None,
@@ -85,11 +117,9 @@ pub(crate) async fn ask_with_clients(
     });
     let mut asked = JoinSet::new();
     for (position, endpoint) in endpoints.into_iter().enumerate() {
-        let client = identity.client(vec![endpoint.clone()], timeout)?;
+        let client = limit.client(identity, &endpoint)?;
         client.accept_status_login();
-        let anonymous = nobody
-            .as_ref()
-            .map(|nobody| nobody.client(vec![endpoint.clone()], timeout));
+        let anonymous = nobody.as_ref().map(|nobody| limit.client(nobody, &endpoint));
         let anonymous = anonymous.transpose()?;
         asked.spawn(async move {
             let status = status_of(&endpoint, &client, anonymous).await;
@@ -243,16 +273,16 @@ pub fn run(args: StatusArgs) -> Result<(), Failure> {
 }
 
 pub(crate) async fn execute(args: StatusArgs) -> Result<(), Failure> {
-    let timeout = args.client.timeout.unwrap_or(ONE_TIMEOUT);
+    let limit = TimeLimit::given_or(args.client.timeout, ONE_TIMEOUT);
     // Creating a client also checks the format of the endpoints.
-    let endpoints = args.client.client(timeout)?.endpoints();
+    let endpoints = args.client.client(ONE_TIMEOUT)?.endpoints();
     if args.can_stop == Some(None) && endpoints.len() > 1 {
         return Err(Failure::usage(
             "--can-stop needs the name of a member, because there are several endpoints",
         ));
     }
     let identity = args.client.identity()?;
-    let asked = ask_with_clients(endpoints, &identity, timeout).await?;
+    let asked = ask_with_clients(endpoints, &identity, limit).await?;
     let (mut answers, mut clients): (Vec<Answer>, Vec<Client>) = asked.into_iter().unzip();
     let others = if args.only {
         Vec::new()
@@ -265,7 +295,7 @@ pub(crate) async fn execute(args: StatusArgs) -> Result<(), Failure> {
         .iter()
         .map(|member| host_port(&member.client_urls[0]).to_owned());
     let endpoints = endpoints.filter(|endpoint| answers.iter().all(|answer| answer.endpoint != *endpoint));
-    for (answer, client) in ask_with_clients(endpoints.collect(), &identity, timeout).await? {
+    for (answer, client) in ask_with_clients(endpoints.collect(), &identity, limit).await? {
         answers.push(answer);
         clients.push(client);
     }

@@ -38,7 +38,8 @@ pub(super) async fn examine(args: &ClientArgs) -> Result<Examination, Failure> {
     }
 
     let identity = args.identity()?;
-    let asked = status::ask_with_clients(client.endpoints(), &identity, PROBE_TIMEOUT).await?;
+    let probe = status::TimeLimit::EachStep(PROBE_TIMEOUT);
+    let asked = status::ask_with_clients(client.endpoints(), &identity, probe).await?;
     let (mut answers, mut clients): (Vec<Answer>, Vec<Client>) = asked.into_iter().unzip();
     let may_span_sites = sites::clusters(&answers).len() > 1 || !strays(&answers).is_empty();
     let mut listed = match may_span_sites {
@@ -53,7 +54,7 @@ pub(super) async fn examine(args: &ClientArgs) -> Result<Examination, Failure> {
             .filter(|&at| may_be_slow(&answers[at]))
             .collect();
         let endpoints = slow.iter().map(|&at| answers[at].endpoint.clone()).collect();
-        let patience = args.timeout.unwrap_or(REGION_TIMEOUT);
+        let patience = status::TimeLimit::given_or(args.timeout, REGION_TIMEOUT);
         let asked = status::ask_with_clients(endpoints, &identity, patience).await?;
         for (at, again) in slow.into_iter().zip(asked) {
             (answers[at], clients[at]) = again;

@@ -11,7 +11,7 @@ use kvorum_client::proto::current::{CheckupResponse, Finding, MemberReport, Stat
 use crate::commands::status;
 use crate::{ClientArgs, TIMEOUT};
 
-/// Time limit for the status of each other member, including the login.
+/// Time limit for the status of each other member.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the view of a member that reaches a majority, if any endpoint or member does, and otherwise `first`.
@@ -33,10 +33,10 @@ pub(super) async fn of_majority(
     // A member may advertise a URL that this client cannot use, such as one without TLS.
     let usable = advertised.filter(|endpoint| identity.client(vec![endpoint.clone()], TIMEOUT).is_ok());
     let all: BTreeSet<String> = endpoints.into_iter().chain(usable).collect();
-    let answers = status::ask(
+    let answers = status::ask_within(
         all.into_iter().collect(),
         &identity,
-        args.timeout.unwrap_or(STATUS_TIMEOUT),
+        status::TimeLimit::given_or(args.timeout, STATUS_TIMEOUT),
     )
     .await?;
 
