@@ -8,6 +8,7 @@ mod dry_run;
 mod input;
 mod stored;
 mod utf16;
+mod window;
 
 use std::collections::HashSet;
 use std::ffi::OsString;
@@ -30,6 +31,7 @@ use tokio::task::JoinSet;
 
 use self::dry_run::DryRun;
 use self::input::{Input, Place};
+use self::window::Window;
 use crate::Running;
 use crate::record::InputRecord;
 
@@ -71,6 +73,8 @@ struct Batch {
     records: Vec<(Place, Bytes, Bytes)>,
     /// Total size of the keys and values.
     bytes: usize,
+    /// How long it took to write the batch.
+    latency: Duration,
     /// The keys whose records have no value.
     without_value: Vec<Bytes>,
     /// The keys that have a lease in the cluster.
@@ -162,6 +166,7 @@ async fn import(args: ImportArgs) -> Result<(), Failure> {
         dry_run,
         in_flight_max: args.in_flight.into(),
         batch_max: args.batch.into(),
+        window: Window::new(),
         running: JoinSet::new(),
         keys: HashSet::new(),
         records: 0,
@@ -248,6 +253,7 @@ struct Import {
     dry_run: Option<DryRun>,
     in_flight_max: usize,
     batch_max: usize,
+    window: Window,
     running: JoinSet<Result<Batch, Stopped>>,
     /// Keys of the batches in flight.
     keys: HashSet<Bytes>,
@@ -319,7 +325,7 @@ impl Import {
             self.records += batch.records.len() as u64;
             return Ok(());
         };
-        while self.running.len() >= self.in_flight_max {
+        while self.running.len() >= self.in_flight_max || self.window.is_full() {
             self.finish_one().await?;
         }
         self.keys
@@ -332,13 +338,16 @@ impl Import {
         self.leases.may_exist_in_cluster = Some(may_have_leases);
         let skips_leased = self.leases.skips_those_of_cluster;
         let is_dry_run = self.dry_run.is_some();
+        self.window.sent(batch.bytes);
         self.running.spawn(async move {
+            let began = Instant::now();
             if may_have_leases || skips_leased {
                 find_leased(&client, &mut batch, skips_leased).await?;
             }
             if !is_dry_run {
                 write(&client, &batch).await?;
             }
+            batch.latency = began.elapsed();
             Ok(batch)
         });
         Ok(())
@@ -359,6 +368,7 @@ impl Import {
             }
         };
         self.records += batch.records.len() as u64;
+        self.window.finished(batch.bytes, batch.latency);
         self.progress.set_message(counted(self.records, "record"));
         self.leases.keys_in_cluster += batch.leased.len() as u64;
         for key in batch.records.iter().map(|(_, key, _)| key).chain(&batch.leased) {
