@@ -16,7 +16,7 @@ use crate::participant::short;
 use crate::succession::journal::{self, PROPOSAL, Proposal};
 use crate::succession::protocol::{Objection, Recovery, Role, Uuid};
 
-/// How long the command waits for each step, beside the time in which data travels.
+/// How long the command waits for a step that shows no progress, beside the time in which data is stored.
 const STEP_TIMEOUT: Duration = Duration::from_secs(120);
 const BYTES_PER_SECOND_MIN: u64 = 1 << 20;
 const BACKUP_POLL: Duration = Duration::from_millis(500);
@@ -24,6 +24,26 @@ const BACKUP_POLL: Duration = Duration::from_millis(500);
 pub(super) enum Outcome {
     Decided,
     Withdrawn(String),
+}
+
+/// Measures how long a transfer has made no progress.
+struct Stall {
+    bytes: u64,
+    since: Instant,
+}
+
+impl Stall {
+    fn new(since: Instant) -> Self {
+        Stall { bytes: 0, since }
+    }
+
+    /// Only a new maximum is progress, so that a transfer which keeps restarting does not prolong the wait.
+    fn duration(&mut self, bytes: u64, now: Instant) -> Duration {
+        if bytes > self.bytes {
+            *self = Stall { bytes, since: now };
+        }
+        now - self.since
+    }
 }
 
 /// Fails if the outcome is not known.
@@ -113,14 +133,15 @@ fn wait_for_members(
         .map(|name| (name.clone(), recovery.seats[name].address.clone()))
         .collect();
     let began = Instant::now();
+    let mut stall = Stall::new(began);
     loop {
         let answers = host.ask(addresses.clone(), Question::Report);
-        match answers
+        let received_bytes = answers
             .values()
             .flatten()
             .filter_map(|report| report.received_bytes)
-            .min()
-        {
+            .min();
+        match received_bytes {
             Some(bytes) => progress(
                 "sending the data to the members",
                 bytes.min(store_bytes),
@@ -137,7 +158,7 @@ fn wait_for_members(
         if missing.is_empty() {
             return Ok(answers.into_values().flatten().collect());
         }
-        if began.elapsed() > timeout {
+        if stall.duration(received_bytes.unwrap_or(0), Instant::now()) > timeout {
             return Err(format!(
                 "the recovery is decided, but these members do not serve yet: {missing}; they finish by themselves while they run; see \
                  `kvorum doctor`"
@@ -166,9 +187,9 @@ fn wait_for_backup(
     timeout: Duration,
     progress: Progress<'_>,
 ) -> Result<(), String> {
-    let began = Instant::now();
+    let mut stall = Stall::new(Instant::now());
     let mut stored_bytes = 0;
-    while began.elapsed() < timeout {
+    while stall.duration(stored_bytes, Instant::now()) < timeout {
         if let Ok(archive) = source::open(&host.options, &host.options.backup.to)
             && archive.uuid() == successor
             && let Ok(catalog) = archive.catalog()
@@ -227,4 +248,25 @@ fn tell_way_back(host: &Host, plan: &Plan, reports: &[Report], source: Uuid, ope
         word(&dir),
         report.standing.name
     ));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn progress_prolongs_a_wait_and_a_restarted_transfer_does_not() {
+        let began = Instant::now();
+        let mut stall = Stall::new(began);
+        for (second, bytes, stalled_s) in [
+            (100, 0, 100),
+            (200, 5, 0),
+            (300, 9, 0),
+            (400, 2, 100),
+            (500, 9, 200),
+        ] {
+            let now = began + Duration::from_secs(second);
+            assert_eq!(stall.duration(bytes, now).as_secs(), stalled_s);
+        }
+    }
 }
