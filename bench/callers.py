@@ -100,6 +100,11 @@ class Client:
         now = time.time()
         self._wait("a successful put", lambda: self.last_success_start > now)
 
+    def succeeds_within(self, seconds: float) -> bool:
+        """Like `wait_for_success`, where no success is a result, too."""
+        now = time.time()
+        return within(seconds, lambda: self.last_success_start > now)
+
     def wait_for_calls_before(self, moment: float) -> None:
         """Waits until the puts that started before `moment` have ended. A caller's puts must not overlap."""
         self._wait("its puts", lambda: min(self.last_end_by_caller.values()) > moment)

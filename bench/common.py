@@ -14,10 +14,10 @@ import tempfile
 from typing import Any
 
 from gateway import get, metrics
-from members import Cluster, Kvorum, ended_by_signals, fail, free_ports
+from members import Cluster, Etcd, EtcdRef, Kvorum, ended_by_signals, fail, free_ports
 from plots import with_plot
 
-__all__ = ["Cluster", "Kvorum", "ended_by_signals", "fail", "free_ports", "get", "metrics"]
+__all__ = ["Cluster", "Etcd", "EtcdRef", "Kvorum", "ended_by_signals", "fail", "free_ports", "get", "metrics"]
 
 ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 DOCUMENT = os.path.join(ROOT, "docs", "performance.md")
@@ -113,21 +113,6 @@ class SlowDisks(Kvorum):
 
     def command(self, n: int) -> list[str]:
         return with_slow_fsync(super().command(n), 10_000)
-
-
-class Etcd(Cluster):
-    name = "etcd"
-
-    def command(self, n: int) -> list[str]:
-        # Room for a long run: the default of 2 GiB would end it.
-        return [self.program, *self.etcd_flags(n), "--quota-backend-bytes", str(8 << 30), "--log-level", "warn"]
-
-
-class EtcdRef(Etcd):
-    """The etcd of `tools/etcd-ref/server`. It takes ports instead of URLs."""
-
-    def command(self, n: int) -> list[str]:
-        return [*super().command(n), "--client-port", str(self.client_ports[n]), "--peer-port", str(self.peer_ports[n])]
 
 
 def first_line(command: list[str]) -> str:

@@ -9,14 +9,19 @@ import random
 import signal
 import statistics
 import sys
+import tempfile
 import time
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import asdict, dataclass, field
+from functools import partial
+from pathlib import Path
 
 from callers import Call, Client, go, java, python
 from common import fail
 from hosts import KINDS, Hosts
+from slow_disks import SlowDisks
+from waiting import within
 
 # Deadlines of puts. The first is that of etcdctl.
 TIMEOUT_MS = 5_000
@@ -27,6 +32,13 @@ CUT_OFF_TIMEOUT_MS = 1_000
 CUT_OFF_FROM = 3.0
 CUT_OFF_UNTIL = 5.0
 WARMUP = 2.0
+# On slow disks, an event ends after these seconds, and then counts as endless.
+SLOW_PATIENCE = 90
+SLOW_WARMUP = 4.0
+SLOW_INTERVAL_MS = 50
+SLOW_ATTEMPTS = 5
+# A system that elects nobody uses the whole patience in each event.
+ELECTIONS_MAX = 3
 
 
 @dataclass
@@ -59,7 +71,7 @@ def outcomes(calls: list[Call]) -> Counter[str | None]:
 
 
 def ms(seconds: float) -> str:
-    return f"{seconds * 1000:,.0f} ms"
+    return f"over {SLOW_PATIENCE} s" if seconds == math.inf else f"{seconds * 1000:,.0f} ms"
 
 
 def p99(calls: list[Call]) -> str:
@@ -117,6 +129,68 @@ def freeze(cluster: Hosts, trial: Trial) -> Result:
         stop=lambda n: cluster.processes[n].send_signal(signal.SIGSTOP),
         resume=lambda n: cluster.processes[n].send_signal(signal.SIGCONT),
     )
+
+
+def pause_on_slow_disks(cluster: Hosts, sync_ms: int) -> float:
+    """Kills the leader once. The disks are fast between the events, so that it restarts quickly."""
+    assert cluster.disks
+    for _ in range(SLOW_ATTEMPTS):
+        leader = cluster.settled_leader()
+        survivors = ",".join(map(cluster.client, cluster.others(leader)))
+        with (
+            Client(go(survivors, LARGE_TIMEOUT_MS, "-overlap", interval_ms=SLOW_INTERVAL_MS)) as client,
+            cluster.disks.all_delayed(sync_ms),
+        ):
+            client.wait_for_success()
+            time.sleep(SLOW_WARMUP + random.random())
+            status = cluster.status(leader)
+            # Slow disks alone can cause an election.
+            if status.leader != status.member:
+                continue
+            moment = time.time()
+            cluster.kill(leader)
+            seconds = pause(client.take(), moment) if client.succeeds_within(SLOW_PATIENCE) else math.inf
+        cluster.start(leader)
+        return seconds
+    fail(f"{cluster.name} lost its leader without a failure {SLOW_ATTEMPTS} times in a row")
+
+
+def kill_on_slow_disks(sync_ms: int, cluster: Hosts, trial: Trial) -> Result:
+    pauses = [pause_on_slow_disks(cluster, sync_ms) for _ in range(trial.events)]
+    result = Result(pauses=pauses)
+    result.cells[f"syncs of {sync_ms} ms: median pause"] = ms(statistics.median(pauses))
+    result.cells[f"syncs of {sync_ms} ms: longest pause"] = ms(max(pauses))
+    return result
+
+
+def election_time(cluster: Hosts, sync_ms: int) -> float:
+    """Kills the leader of an idle cluster. Returns the seconds until both survivors apply an entry of a new one."""
+    assert cluster.disks
+    cluster.settled_leader()
+    # The member that came back last may still publish itself.
+    time.sleep(WARMUP + random.random())
+    leader = cluster.settled_leader()
+    old = cluster.status(leader)
+
+    def has_new_leader() -> bool:
+        statuses = map(cluster.status, cluster.others(leader))
+        return all(new.leader not in (None, old.member) and new.applied > old.applied for new in statuses)
+
+    with cluster.disks.all_delayed(sync_ms):
+        start = time.monotonic()
+        cluster.kill(leader)
+        seconds = time.monotonic() - start if within(SLOW_PATIENCE, has_new_leader) else math.inf
+    cluster.start(leader)
+    return seconds
+
+
+def elect_on_slow_disks(sync_ms: int, cluster: Hosts, trial: Trial) -> Result:
+    """For disks on which a put can exceed the members' own time limit."""
+    times = [election_time(cluster, sync_ms) for _ in range(min(trial.events, ELECTIONS_MAX))]
+    result = Result(pauses=times)
+    result.cells[f"syncs of {sync_ms:,} ms: leader elected"] = f"{sum(map(math.isfinite, times))} of {len(times)}"
+    result.cells[f"syncs of {sync_ms:,} ms: median election"] = ms(statistics.median(times))
+    return result
 
 
 def cut_off(cluster: Hosts, trial: Trial) -> Result:
@@ -229,7 +303,7 @@ class Scenario:
     needs_whole_machine: bool = False
 
 
-SCENARIOS = {
+FAST_DISK_SCENARIOS = {
     "kill": Scenario(kill),
     "freeze": Scenario(freeze),
     "cut-off": Scenario(cut_off),
@@ -238,13 +312,23 @@ SCENARIOS = {
     "full-load": Scenario(full_load, needs_whole_machine=True),
     "resets": Scenario(resets),
 }
+SLOW_DISK_SCENARIOS = {
+    "kill-100ms": Scenario(partial(kill_on_slow_disks, 100)),
+    "kill-400ms": Scenario(partial(kill_on_slow_disks, 400)),
+    "kill-700ms": Scenario(partial(kill_on_slow_disks, 700)),
+    "elect-2s": Scenario(partial(elect_on_slow_disks, 2000)),
+}
+SCENARIOS = FAST_DISK_SCENARIOS | SLOW_DISK_SCENARIOS
 
 
 def main() -> None:
     if os.getpid() != 1:
         fail("this program changes mounts and links, so it needs its own namespaces; run bench/recovery")
     trial = Trial(**json.loads(sys.argv[1]))
-    with KINDS[trial.kind](trial.program, trial.directory) as cluster:
+    cluster = KINDS[trial.kind](trial.program, trial.directory)
+    if trial.scenario in SLOW_DISK_SCENARIOS:
+        cluster.disks = SlowDisks(Path(tempfile.mkdtemp(dir=trial.directory)), cluster.size)
+    with cluster:
         result = SCENARIOS[trial.scenario].run(cluster, trial)
         # A graceful stop of all members takes seconds.
         for n in range(cluster.size):

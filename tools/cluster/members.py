@@ -116,6 +116,10 @@ class Cluster:
     def peer(self, n: int) -> str:
         return f"{self.host(n)}:{self.peer_ports[n]}"
 
+    def advertised_peer(self, n: int) -> str:
+        """With `etcd_flags`, a subclass can put a proxy in front of the peer port."""
+        return self.peer(n)
+
     def probe_port(self, n: int) -> int:
         """The port of 127.0.0.1 that serves a member's metrics and health without TLS."""
         return self.client_ports[n]
@@ -136,7 +140,7 @@ class Cluster:
             f"--listen-client-urls=http://{self.client(n)}",
             f"--advertise-client-urls=http://{self.client(n)}",
             f"--listen-peer-urls=http://{self.peer(n)}",
-            f"--initial-advertise-peer-urls=http://{self.peer(n)}",
+            f"--initial-advertise-peer-urls=http://{self.advertised_peer(n)}",
             f"--initial-cluster={self.initial_cluster('http://')}",
         ]
 
@@ -247,3 +251,18 @@ class Kvorum(Cluster):
         """Creates a certificate in the folder `certs`, and the first time the authority that signs it."""
         command = [self.program, "cert", *subject, "--dir", f"{self.directory}/certs"]
         subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
+
+
+class Etcd(Cluster):
+    name = "etcd"
+
+    def command(self, n: int) -> list[str]:
+        # Room for a long run: the default of 2 GiB would end it.
+        return [self.program, *self.etcd_flags(n), "--quota-backend-bytes", str(8 << 30), "--log-level", "warn"]
+
+
+class EtcdRef(Etcd):
+    """The etcd of `tools/etcd-ref/server`. It takes ports instead of URLs."""
+
+    def command(self, n: int) -> list[str]:
+        return [*super().command(n), "--client-port", str(self.client_ports[n]), "--peer-port", str(self.peer_ports[n])]

@@ -8,9 +8,10 @@ import random
 from dataclasses import dataclass
 from typing import Any
 
-from common import Cluster, Etcd, EtcdRef, Kvorum
 from gateway import call
+from members import Cluster, Etcd, EtcdRef, Kvorum
 from namespaces import prepare_namespaces, run
+from slow_disks import SlowDisks
 
 # Reserved for documentation (RFC 5737).
 CLIENT_NET = "192.0.2"
@@ -27,6 +28,9 @@ class Status:
 
 
 class Hosts(Cluster):
+    # A member uses these if they are set before it starts.
+    disks: SlowDisks | None = None
+
     def prepare(self) -> None:
         prepare_namespaces()
         super().prepare()
@@ -53,8 +57,11 @@ class Hosts(Cluster):
     def inside(self, n: int) -> str:
         return f"nsenter --net=/run/netns/n{n}"
 
+    def launcher(self, n: int) -> list[str]:
+        return self.inside(n).split() + (self.disks.launcher(n) if self.disks else [])
+
     def command(self, n: int) -> list[str]:
-        return [*self.inside(n).split(), *super().command(n)]
+        return [*self.launcher(n), *super().command(n)]
 
     def others(self, n: int) -> list[int]:
         return [other for other in range(self.size) if other != n]
