@@ -20,9 +20,6 @@ import (
 	"go.etcd.io/etcd/server/v3/embed"
 )
 
-// Longest that it may take until the member serves.
-const startTimeout = time.Minute
-
 func main() {
 	if err := run(); err != nil {
 		fmt.Fprintln(os.Stderr, "etcd-ref:", err)
@@ -41,6 +38,8 @@ func run() error {
 	peerHost := flags.String("peer-host", "127.0.0.1", "address for peers")
 	clientPort := flags.Int("client-port", 2379, "port for clients")
 	peerPort := flags.Int("peer-port", 2380, "port for peers")
+	advertisedPeer := flags.String("advertise-peer", "", "HOST:PORT of a proxy in front of the port for peers")
+	startTimeout := flags.Duration("start-timeout", time.Minute, "longest time until the member serves")
 	flags.StringVar(&config.ClusterState, "initial-cluster-state", embed.ClusterStateFlagNew, "new or existing")
 	untilStdinCloses := flags.Bool("until-stdin-closes", false, "end when standard input is closed")
 	if err := flags.Parse(os.Args[1:]); err != nil {
@@ -56,6 +55,9 @@ func run() error {
 	peer := urls(*peerHost, *peerPort, config.PeerTLSInfo.CertFile)
 	config.ListenClientUrls, config.AdvertiseClientUrls = client, client
 	config.ListenPeerUrls, config.AdvertisePeerUrls = peer, peer
+	if *advertisedPeer != "" {
+		config.AdvertisePeerUrls = []url.URL{{Scheme: peer[0].Scheme, Host: *advertisedPeer}}
+	}
 	isAlone := true
 	flags.Visit(func(given *flag.Flag) { isAlone = isAlone && given.Name != "initial-cluster" })
 	if isAlone {
@@ -79,8 +81,8 @@ func run() error {
 	case <-etcd.Server.ReadyNotify():
 	case <-end:
 		return nil
-	case <-time.After(startTimeout):
-		return fmt.Errorf("does not serve within %s", startTimeout)
+	case <-time.After(*startTimeout):
+		return fmt.Errorf("does not serve within %s", *startTimeout)
 	}
 	select {
 	case <-end:
