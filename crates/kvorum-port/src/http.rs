@@ -7,7 +7,7 @@
 //! The server protects itself against overload and faulty clients:
 //! - When connections or file descriptors run out, new connections replace idle ones (see [`crate::connections`]).
 //! - TLS handshakes run on one thread of their own (see [`crate::handshakes`]).
-//! - A client that sends an incomplete header, or does not answer a ping, is disconnected after a timeout.
+//! - A client that sends an incomplete header, or stays silent after a ping, is disconnected after a timeout.
 //! - Too many streams, resets or header bytes are answered with the errors that HTTP defines for them.
 //! - After an error of `accept`, the server waits and tries again.
 //!
@@ -41,6 +41,7 @@ use crate::traffic::Traffic;
 mod conversation;
 mod corked;
 mod gate;
+mod receipts;
 mod service;
 mod sniffed_stream;
 
@@ -74,7 +75,7 @@ pub struct HttpLimits {
     pub header_timeout: Duration,
     /// The server pings an HTTP/2 client that has sent nothing for this time. Zero disables pings.
     pub ping_interval: Duration,
-    /// Maximum time until the client answers a ping. After that, the connection is closed.
+    /// The connection is closed if the client stays silent for this time after a ping.
     pub ping_timeout: Duration,
     /// HTTP/2 flow control: maximum number of body bytes on one stream that the client has sent and the service has not
     /// read.

@@ -24,6 +24,7 @@ pub(crate) mod membership_check;
 mod message_metrics;
 pub(crate) mod older;
 pub(crate) mod outage_log;
+pub(crate) mod patience;
 pub(crate) mod rebuild;
 pub(crate) mod refusals;
 pub(crate) mod requests;
@@ -409,7 +410,7 @@ impl PeerNet {
         let lane = |lane: Lane| {
             let (sender, receiver) = mpsc::channel(LANE_MESSAGES_MAX);
             let timeout = ResponseTimeout {
-                at_most: self.shared.calls.timeouts.append,
+                patience: patience::Patience::new(self.shared.calls.timeouts.append),
                 answers: answers.clone(),
             };
             let outbox = Outbox {

@@ -18,13 +18,14 @@ use tokio_rustls::client::TlsStream;
 use tonic::transport::{Channel, Endpoint};
 use tower_service::Service;
 
+use crate::silence::{Pings, SilenceLimited};
 use crate::tcp;
 
 /// How long to wait for the first data from the server. Most servers send a session ticket at once.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Opens a gRPC connection, with TLS if there is a connector for it. All callers share this instance of the gRPC client, which
-/// is long to compile. Without a connector tonic dials, which suits a Unix socket; for TCP see [`open_plain`].
+/// is long to compile. Without a connector tonic dials, which suits a Unix socket; for TCP see [`open_to_member`].
 pub fn open(endpoint: Endpoint, tls: Option<Connector>) -> Opening {
     Box::pin(async move {
         match tls {
@@ -34,15 +35,41 @@ pub fn open(endpoint: Endpoint, tls: Option<Connector>) -> Opening {
     })
 }
 
-/// Opens a gRPC connection without TLS, through [`tcp`].
-pub fn open_plain(endpoint: Endpoint) -> Opening {
-    Box::pin(async move { endpoint.connect_with_connector(PlainConnector).await })
+/// Opens a gRPC connection from one member to another, through [`tcp`]. It ends when the other member is [silent](SilenceLimited).
+///
+/// `tcp_timeout` limits the lookup and the TCP handshake. The connect timeout of `endpoint` also includes the TLS handshake.
+pub fn open_to_member(
+    endpoint: Endpoint,
+    tls: Option<Connector>,
+    tcp_timeout: Duration,
+    pings: Pings,
+) -> Opening {
+    let endpoint = endpoint
+        .http2_keep_alive_interval(pings.interval)
+        .keep_alive_timeout(pings.response_timeout())
+        .keep_alive_while_idle(true);
+    let connector = MemberConnector {
+        tls,
+        tcp_timeout,
+        pings,
+    };
+    Box::pin(async move { endpoint.connect_with_connector(connector).await })
 }
 
-struct PlainConnector;
+/// A socket with or without TLS.
+pub(crate) trait Socket: AsyncRead + AsyncWrite + Unpin + Send {}
 
-impl Service<Uri> for PlainConnector {
-    type Response = TokioIo<TcpStream>;
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> Socket for T {}
+
+#[derive(Clone)]
+struct MemberConnector {
+    tls: Option<Connector>,
+    tcp_timeout: Duration,
+    pings: Pings,
+}
+
+impl Service<Uri> for MemberConnector {
+    type Response = TokioIo<SilenceLimited<Box<dyn Socket>>>;
     type Error = io::Error;
     type Future = Pin<Box<dyn Future<Output = io::Result<Self::Response>> + Send>>;
 
@@ -51,10 +78,20 @@ impl Service<Uri> for PlainConnector {
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
+        let MemberConnector {
+            tls,
+            tcp_timeout,
+            pings,
+        } = self.clone();
         Box::pin(async move {
             let host = uri.host().unwrap_or_default();
             let port = uri.port_u16().unwrap_or(80);
-            tcp::connect_to(host, port).await.map(TokioIo::new)
+            let stream = tokio::time::timeout(tcp_timeout, tcp::connect_to(host, port)).await??;
+            let socket: Box<dyn Socket> = match tls {
+                Some(tls) => Box::new(secure(stream, tls.config, tls.host).await?),
+                None => Box::new(stream),
+            };
+            Ok(TokioIo::new(SilenceLimited::new(socket, pings)))
         })
     }
 }

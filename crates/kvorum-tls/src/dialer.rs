@@ -8,12 +8,11 @@ use std::task::{Context, Poll};
 
 use http::Uri;
 use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::transport::Endpoint;
 use tower_service::Service;
 
 use crate::client::ClientTls;
-use crate::connector::{Opening, secure};
+use crate::connector::{Opening, Socket, secure};
 use crate::dns::{self, Resolved};
 use crate::tcp;
 
@@ -81,11 +80,6 @@ impl Dialer {
         }
     }
 }
-
-/// A socket with or without TLS.
-trait Socket: AsyncRead + AsyncWrite + Unpin + Send {}
-
-impl<T: AsyncRead + AsyncWrite + Unpin + Send> Socket for T {}
 
 /// A channel calls this for its first connection, and whenever it reconnects by itself.
 struct RankedConnector {

@@ -26,6 +26,7 @@ mod port;
 mod reload;
 mod server;
 mod sessions;
+mod silence;
 mod strength;
 pub mod tcp;
 mod trust;
@@ -36,11 +37,12 @@ use rustls::crypto::CryptoProvider;
 
 pub use certificate::{Hosts, common_name};
 pub use client::{CERTIFICATE_REQUIRED, ClientOptions, ClientTls, UNKNOWN_AUTHORITY};
-pub use connector::{Connector, Opening, Refused, open, open_plain};
+pub use connector::{Connector, Opening, Refused, open, open_to_member};
 pub use dialer::Dialer;
 pub use peers::{PeerOptions, PeerTls};
 pub use port::ServerTls;
 pub use server::{ServerOptions, Version};
+pub use silence::{Pings, SilenceLimited};
 
 /// The ALPN name of HTTP/2.
 pub const HTTP_2: &[u8] = b"h2";

@@ -27,8 +27,6 @@ use kvorum_options::{Address, check_name};
 
 /// Pause before a join request is retried.
 const PAUSE: Duration = Duration::from_millis(50);
-/// Timeout of one attempt to forward a request. If the leader is down, the next attempt can then go to a new leader.
-const FORWARD_TIMEOUT: Duration = Duration::from_secs(2);
 /// Polling interval while waiting for the new member to appear in the replica's status.
 const PUBLISH_POLL: Duration = Duration::from_millis(5);
 /// Maximum number of peer addresses of one member.
@@ -88,16 +86,21 @@ async fn register_member(
     }
 }
 
+/// Waits for as long as `leader` leads, because a slow disk or link can take most of the time until `deadline`.
 async fn forward(
     core: &Core,
     leader: u64,
     request: JoinRequest,
     deadline: Instant,
 ) -> Result<JoinResponse, Status> {
-    let timeout = FORWARD_TIMEOUT.min(deadline.saturating_duration_since(Instant::now()));
-    match tokio::time::timeout(timeout, core.peers.forward_join(leader, request)).await {
-        Ok(result) => result.map_err(super::operations::of_forwarded),
-        Err(_) => Err(Outcome::Unknown.mark(Status::unavailable("etcdserver: request timed out"))),
+    let is_over = async {
+        while core.handle.leader() == leader && Instant::now() + PAUSE < deadline {
+            tokio::time::sleep(PAUSE).await;
+        }
+    };
+    tokio::select! {
+        result = core.peers.forward_join(leader, request) => result.map_err(super::operations::of_forwarded),
+        () = is_over => Err(Outcome::Unknown.mark(Status::unavailable("etcdserver: request timed out"))),
     }
 }
 

@@ -14,6 +14,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use kvorum_tls::{Pings, SilenceLimited};
 use tokio::sync::{oneshot, watch};
 use tonic::body::Body;
 
@@ -94,7 +95,11 @@ pub(super) async fn serve_connection(
             limits.header_bytes_max as usize,
         );
         sniffed.authority = Some(Box::new(filter));
-        let corked = Corked::new(sniffed);
+        let corked = Corked::new(SilenceLimited::new(sniffed, pings(&limits)));
+        // The client port needs no receipts, because its small windows are updated often.
+        if limits.share == Share::Peers {
+            corked.send_receipts();
+        }
         let io = TokioIo::new(corked.clone());
         let mut connection = pin!(http2_builder(&limits).serve_connection(io, service));
         let leave = tokio::select! {
@@ -272,6 +277,13 @@ fn frame_bytes_max(limits: &HttpLimits) -> u32 {
     }
 }
 
+fn pings(limits: &HttpLimits) -> Pings {
+    Pings {
+        interval: limits.ping_interval,
+        timeout: limits.ping_timeout,
+    }
+}
+
 fn http2_builder(limits: &HttpLimits) -> http2::Builder<TokioExecutor> {
     let mut builder = http2::Builder::new(TokioExecutor::new());
     builder
@@ -284,7 +296,7 @@ fn http2_builder(limits: &HttpLimits) -> http2::Builder<TokioExecutor> {
         .initial_stream_window_size(limits.stream_window_bytes)
         .initial_connection_window_size(limits.connection_window_bytes)
         .keep_alive_interval(Some(limits.ping_interval).filter(|interval| !interval.is_zero()))
-        .keep_alive_timeout(limits.ping_timeout)
+        .keep_alive_timeout(pings(limits).response_timeout())
         .auto_date_header(false);
     builder
 }

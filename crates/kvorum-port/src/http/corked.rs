@@ -9,9 +9,12 @@ use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, ready};
+use std::time::Instant;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::{Semaphore, SemaphorePermit};
+
+use super::receipts::{RECEIPT, Receipts};
 
 /// Capacity of the write buffer. A full buffer must be sent before it accepts more bytes.
 const BUFFER_BYTES_MAX: usize = 128 * 1024;
@@ -39,6 +42,7 @@ struct Buffered<S> {
     sent: usize,
     /// The right to a large buffer.
     large: Option<SemaphorePermit<'static>>,
+    receipts: Option<Receipts>,
 }
 
 impl<S> Clone for Corked<S> {
@@ -55,7 +59,13 @@ impl<S: AsyncWrite + Unpin> Corked<S> {
             buffer,
             sent,
             large: None,
+            receipts: None,
         })))
+    }
+
+    /// Makes the connection send [`Receipts`].
+    pub(super) fn send_receipts(&self) {
+        self.lock().receipts = Some(Receipts::default());
     }
 
     fn lock(&self) -> MutexGuard<'_, Buffered<S>> {
@@ -68,6 +78,7 @@ impl<S: AsyncWrite + Unpin> Corked<S> {
         poll_fn(|context| {
             let polled = connection.as_mut().poll(context);
             let mut buffered = self.lock();
+            buffered.add_receipt();
             let was_full = buffered.is_full();
             let flushed = buffered.poll_flush(context);
             if polled.is_ready() || matches!(flushed, Poll::Ready(Err(_))) {
@@ -93,6 +104,16 @@ impl<S: AsyncWrite + Unpin> Buffered<S> {
             BUFFER_BYTES_MAX
         } else {
             SMALL_BUFFER_BYTES
+        }
+    }
+
+    /// Call this right after a poll of the connection. The HTTP/2 library stops within a frame only at a full buffer, so an empty
+    /// buffer is then between two frames.
+    fn add_receipt(&mut self) {
+        if let Some(receipts) = &mut self.receipts
+            && receipts.take_due(Instant::now(), !self.buffer.is_empty())
+        {
+            self.buffer.extend_from_slice(&RECEIPT);
         }
     }
 
@@ -137,7 +158,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Corked<S> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.lock().stream).poll_read(context, buffer)
+        let mut buffered = self.lock();
+        ready!(Pin::new(&mut buffered.stream).poll_read(context, buffer))?;
+        if let Some(receipts) = &mut buffered.receipts {
+            receipts.note_input();
+        }
+        Poll::Ready(Ok(()))
     }
 }
 

@@ -21,7 +21,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::ending::StartError;
 use crate::listeners::Listeners;
-use crate::peers::dial::{Calls, FRAME_BYTES_MAX, explained, timed_out, unary};
+use crate::peers::dial::{Calls, FRAME_BYTES_MAX, explained, reply_within, unary};
 use crate::peers::older;
 use crate::peers::service::FrameStream;
 
@@ -216,8 +216,11 @@ impl PeerPort {
 /// A waiting member is alive: a restart would not end its wait.
 impl Rest for PeerPort {
     fn call(&self, request: http::Request<hyper::body::Incoming>) -> Answering {
+        let query = request.uri().query().unwrap_or_default();
+        let is_local = query.split('&').any(|pair| pair == "serializable=true");
         let response = match request.uri().path().trim_end_matches('/') {
             "/livez" => plain(200, "ok\n"),
+            "/health" if is_local => plain(200, r#"{"health":"true","reason":""}"#),
             // Alerts must fire if all members wait.
             "/metrics" => plain(
                 200,
@@ -244,18 +247,15 @@ pub(super) fn serve<'a>(
     .map_err(StartError::other)
 }
 
-/// Connects to `address`, and asks one question within `timeout`.
+/// Connects to `address`, and then asks one question within `timeout`.
 pub(super) async fn ask_once<T, Asked: Future<Output = Result<T, Status>>>(
     calls: &Calls,
     address: &str,
     timeout: Duration,
     question: impl FnOnce(Channel) -> Asked,
 ) -> Result<T, Status> {
-    let asked = async { question(calls.channel(address).await?).await };
-    let answer = tokio::time::timeout(timeout, asked).await;
-    answer
-        .map_err(|_| timed_out(address, "timed out"))?
-        .map_err(explained)
+    let channel = calls.channel(address).await.map_err(explained)?;
+    reply_within(timeout, question(channel)).await.map_err(explained)
 }
 
 /// Asks the member at `address` to introduce itself. `name` is the caller's.

@@ -25,17 +25,16 @@ use tonic::{Code, Response, Status};
 use super::evidence::{Caller, Invitation};
 use super::join_failures::JoinFailures;
 use crate::ending::StartError;
-use crate::peers::dial::{Calls, explained, speaks_tls};
+use crate::peers::dial::{CONNECT_TIMEOUT, Calls, explained, speaks_tls};
 use crate::peers::handshake::encode;
+use crate::peers::patience::Patience;
 
 /// First and longest pause between two attempts. The pause doubles each time.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
-/// How long to wait for the response of one member.
+/// How long to wait for the response of one member at first.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum size of a join token file, in bytes.
 const TOKEN_FILE_BYTES_MAX: u64 = 1024;
-/// How long to wait for a connection.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An address that a member sends its join request to.
 #[derive(Debug)]
@@ -123,11 +122,12 @@ impl Joiner<'_> {
         let mut failures = JoinFailures::default();
         // An address that returned a permanent error is not tried again. Other addresses may still accept the request.
         let mut refused = vec![false; join_endpoints.len()];
+        let mut patience = vec![Patience::new(ANSWER_TIMEOUT); join_endpoints.len()];
         for (at, through) in join_endpoints.iter().enumerate().cycle() {
             if refused[at] {
                 continue;
             }
-            let status = match self.request_join(through).await {
+            let status = match self.request_join(through, &mut patience[at], deadline).await {
                 Ok(invitation) => {
                     tracing::info!(member = %format_args!("{:016x}", invitation.member), "joined through {through}");
                     return Ok(invitation);
@@ -155,10 +155,20 @@ impl Joiner<'_> {
         unreachable!("the list of addresses is not empty, so the cycle does not end")
     }
 
-    async fn request_join(&self, through: &JoinEndpoint) -> Result<Invitation, Status> {
-        let slow = |_| Status::unavailable(format!("{through} does not answer"));
-        let answer = tokio::time::timeout(ANSWER_TIMEOUT, self.ask_to_join(through));
-        let answer = answer.await.map_err(slow)??;
+    async fn request_join(
+        &self,
+        through: &JoinEndpoint,
+        patience: &mut Patience,
+        deadline: Instant,
+    ) -> Result<Invitation, Status> {
+        // The time that an attempt has gained does not extend the join timeout.
+        let left = deadline.saturating_duration_since(Instant::now());
+        let limit = left.clamp(ANSWER_TIMEOUT, patience.limit());
+        let Ok(answer) = tokio::time::timeout(limit, self.ask_to_join(through)).await else {
+            patience.grow();
+            return Err(Status::unavailable(format!("{through} does not answer")));
+        };
+        let answer = answer?;
         let id = answer.member.as_ref().map_or(0, |member| member.id);
         let others = answer.members.iter().filter(|member| member.id != id);
         let addresses: Vec<_> = others.flat_map(|member| &member.peer_addresses).collect();

@@ -4,7 +4,7 @@ mod workers;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use kvorum_api::audit::Audit;
 use kvorum_api::core::conditions::Conditions;
@@ -50,7 +50,7 @@ use crate::listeners::expiry;
 use crate::member::node_options::{machine_options, own_record, random, store_options};
 use crate::member::roster::{cluster_watcher, initial_members, warn_if_apart};
 use crate::member::shutdown::Ending;
-use crate::peers::dial::Calls;
+use crate::peers::dial::{Calls, PINGS};
 use crate::peers::handshake::own_hello;
 use crate::peers::history::OwnHistory;
 use crate::peers::rebuild::Rebuilder;
@@ -600,8 +600,8 @@ fn open_peer_port(
         .build();
     let limits = HttpLimits {
         share: Share::Peers,
-        ping_interval: Duration::from_secs(5),
-        ping_timeout: Duration::from_secs(5),
+        ping_interval: PINGS.interval,
+        ping_timeout: PINGS.timeout,
         stream_window_bytes: WINDOW_BYTES,
         connection_window_bytes: WINDOW_BYTES,
         ..HttpLimits::default()

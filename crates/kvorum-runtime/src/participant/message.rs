@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 use tonic::{Code, Request, Response};
 
-use crate::peers::dial::{Calls, explained, timed_out, unary};
+use crate::peers::dial::{Calls, explained, reply_within, unary};
 use crate::succession::journal::Dataset;
 use crate::succession::protocol::{Objection, Position, Role, Seat, Seats, Standing, Uuid};
 
@@ -222,16 +222,13 @@ pub(crate) fn ask_all(
     for (name, address) in addresses {
         let calls = calls.clone();
         questions.spawn(async move {
-            let answer = match tokio::time::timeout(timeout, ask(&calls, &address, question)).await {
+            let answer = match ask(&calls, &address, question, timeout).await {
                 // A stale address may lead to another member, whose answer must not count twice.
-                Ok(Ok(report)) if report.standing.name != name => Err(NoReport::Failed(format!(
+                Ok(report) if report.standing.name != name => Err(NoReport::Failed(format!(
                     "{} answers at {address}",
                     report.standing.name
                 ))),
-                Ok(answer) => answer,
-                Err(_) => Err(NoReport::Failed(
-                    timed_out(&address, "timed out").message().to_owned(),
-                )),
+                answer => answer,
             };
             (name, answer)
         });
@@ -239,15 +236,16 @@ pub(crate) fn ask_all(
     questions
 }
 
-async fn ask(calls: &Calls, address: &str, question: Question) -> Result<Report, NoReport> {
+async fn ask(
+    calls: &Calls,
+    address: &str,
+    question: Question,
+    timeout: Duration,
+) -> Result<Report, NoReport> {
     let request = Request::new(serde_json::to_vec(&question).expect("a question has no map"));
     let call = async {
-        unary(
-            calls.channel(address).await?,
-            "/kvorum.v1.PeerRecovery/Ask",
-            request,
-        )
-        .await
+        let channel = calls.channel(address).await?;
+        reply_within(timeout, unary(channel, "/kvorum.v1.PeerRecovery/Ask", request)).await
     };
     let response: Response<Vec<u8>> = call.await.map_err(|status| {
         // A waiting member answers an unknown service with the reason for its wait, and with an outcome.

@@ -17,7 +17,7 @@ use kvorum_proto::Reason;
 use kvorum_proto::codec::{Outgoing, Received};
 use kvorum_proto::kvorum::v1::Frame;
 use kvorum_proto::kvorum::v1::peer_client::PeerClient;
-use kvorum_tls::{ClientOptions, Connector, HTTP_2, PeerTls, Refused, dns, open, open_plain};
+use kvorum_tls::{ClientOptions, Connector, HTTP_2, PeerTls, Pings, Refused, dns, open_to_member};
 use prost::Message;
 use rustls::ClientConfig;
 use tokio::sync::mpsc;
@@ -28,8 +28,15 @@ use tonic::{Request, Response, Status, Streaming};
 pub(crate) use self::plaintext_peers::PlaintextPeers;
 use crate::peers::handshake::{decode, encode};
 
-/// How long to wait for a connection, and for the peer's Hello.
-pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_micros(PATIENCE);
+/// How long to wait for one round trip: the TCP handshake, or the response to a question on an open connection.
+pub(crate) const ROUND_TRIP_TIMEOUT: Duration = Duration::from_micros(PATIENCE);
+/// How long to wait for a connection. With TLS, it takes three round trips.
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// The keepalive settings of both sides of a connection between members.
+pub(crate) const PINGS: Pings = Pings {
+    interval: Duration::from_secs(5),
+    timeout: Duration::from_secs(5),
+};
 /// How long [`await_names`] waits. A dead name server costs 5 s for each search domain.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(25);
 /// Maximum size of a gRPC message between members. Only an append with one very large entry approaches this limit.
@@ -37,7 +44,7 @@ pub(crate) const FRAME_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Size of the flow-control windows of an HTTP/2 connection between members, in bytes.
 pub(crate) const WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 
-/// Timeouts of connections to peers. Zero means the default.
+/// Timeouts of connections to peers, before they have grown. Zero means the default.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct PeerTimeouts {
     /// Maximum time to open the connection for votes and heartbeats.
@@ -103,13 +110,17 @@ impl Calls {
     }
 
     pub(crate) async fn channel(&self, address: &str) -> Result<Channel, Status> {
+        self.channel_within(address, CONNECT_TIMEOUT).await
+    }
+
+    /// A longer `limit` does not extend the TCP handshake. The kernel repeats it ever more slowly, so a new attempt finds a
+    /// returning peer sooner.
+    pub(super) async fn channel_within(&self, address: &str, limit: Duration) -> Result<Channel, Status> {
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
             .map_err(|error| Status::invalid_argument(format!("peer address {address}: {error}")))?;
         let endpoint = endpoint
-            .connect_timeout(CONNECT_TIMEOUT)
+            .connect_timeout(limit)
             .tcp_nodelay(true)
-            .http2_keep_alive_interval(Duration::from_secs(5))
-            .keep_alive_timeout(Duration::from_secs(5))
             .initial_stream_window_size(WINDOW_BYTES)
             .initial_connection_window_size(WINDOW_BYTES);
         self.open(&endpoint, address).await.map_err(|mut error| {
@@ -163,14 +174,13 @@ impl Calls {
         endpoint: &Endpoint,
         address: &str,
     ) -> Result<Channel, DialError> {
+        let open = |tls| open_to_member(endpoint.clone(), tls, ROUND_TRIP_TIMEOUT, PINGS);
         let Some(config) = tls else {
-            return open_plain(endpoint.clone())
-                .await
-                .map_err(|error| DialError::of(&error, address));
+            return open(None).await.map_err(|error| DialError::of(&error, address));
         };
         let Address { host, port } = address.parse().map_err(|error| DialError::of(&error, address))?;
         let connector = Connector { config, host, port };
-        let opened = open(endpoint.clone(), Some(connector)).await;
+        let opened = open(Some(connector)).await;
         self.plaintext_peers.note(address, opened.is_ok());
         let error = match opened {
             Ok(channel) => {
@@ -193,9 +203,7 @@ impl Calls {
                 ..failure
             });
         }
-        let channel = open_plain(endpoint.clone())
-            .await
-            .map_err(|error| DialError::of(&error, address))?;
+        let channel = open(None).await.map_err(|error| DialError::of(&error, address))?;
         if !self.plaintext_peers.includes_self() && self.in_plaintext().insert(address.to_owned()) {
             match self.allow_plaintext {
                 true => tracing::warn!(
@@ -218,11 +226,10 @@ impl Calls {
     /// Exchanges Hellos with a peer on a short-lived stream, and returns the peer's Hello. A joining member sends
     /// `hello.member == 0` and finds its assigned ID in the response's `to` field.
     pub(crate) async fn ask(&self, address: &str, hello: Hello) -> Result<Hello, Status> {
-        let mut client = tokio::time::timeout(CONNECT_TIMEOUT, self.connect(address))
-            .await
-            .map_err(|_| timed_out(address, &format!("peer {address} does not answer")))??;
+        let mut client = self.connect(address).await?;
         let (frames, receiver) = mpsc::channel(1);
-        let (hello, _) = greet(&mut client, hello, Lane::Control, &frames, receiver).await?;
+        let greeting = greet(&mut client, hello, Lane::Control, &frames, receiver);
+        let (hello, _) = reply_within(ROUND_TRIP_TIMEOUT, greeting).await?;
         Ok(hello)
     }
 }
@@ -272,9 +279,16 @@ pub(crate) fn was_refused(status: &Status) -> bool {
     error.is_some_and(|error| error.is_port_closed)
 }
 
-/// The error for a question to `address` that took too long. It names DNS in place of `why` if the lookup has not ended.
-pub(crate) fn timed_out(address: &str, why: &str) -> Status {
-    Status::unavailable(dns::unanswered(address).as_deref().unwrap_or(why))
+/// Limits the wait for a reply. Open the connection first, or its handshakes would use up the time on a long link.
+pub(crate) async fn reply_within<T>(
+    limit: Duration,
+    reply: impl Future<Output = Result<T, Status>>,
+) -> Result<T, Status> {
+    tokio::time::timeout(limit, reply).await.map_err(|_| no_reply())?
+}
+
+pub(super) fn no_reply() -> Status {
+    Status::unavailable("no reply in time")
 }
 
 /// Waits for DNS before questions that are not repeated. Otherwise a slow name server would pass for absent peers.
@@ -330,7 +344,7 @@ fn cause(error: &(dyn Error + 'static)) -> String {
     causes(error).last().map_or_else(String::new, ToString::to_string)
 }
 
-/// Sends a Hello and waits for the peer's Hello.
+/// Sends a Hello and waits for the peer's Hello. The caller limits the time.
 pub(crate) async fn greet(
     client: &mut PeerClient<Channel>,
     hello: Hello,
@@ -355,10 +369,7 @@ pub(crate) async fn greet(
             .ok_or_else(|| Status::failed_precondition("the peer's response does not start with a Hello"))?;
         Ok((decode(Some(hello))?, answers))
     };
-    tokio::time::timeout(CONNECT_TIMEOUT, exchange)
-        .await
-        .map_err(|_| Status::unavailable("no reply in time"))?
-        .map_err(explained)
+    exchange.await.map_err(explained)
 }
 
 /// Whether a call in plaintext failed because the port speaks TLS.

@@ -28,7 +28,7 @@ use self::copies::Examined;
 use crate::clock;
 use crate::directory::{duplicate, yielded};
 use crate::ending::End;
-use crate::peers::dial::{CONNECT_TIMEOUT, explained, unary};
+use crate::peers::dial::{ROUND_TRIP_TIMEOUT, explained, reply_within, unary};
 use crate::peers::refusals::Ground;
 use crate::peers::{PeerNet, Shared};
 
@@ -123,8 +123,10 @@ impl PeerNet {
         for address in addresses {
             let address = address.clone();
             let shared = self.shared.clone();
-            let question = async move { shared.compare(shared.calls.channel(&address).await?).await };
-            questions.spawn(timeout(CONNECT_TIMEOUT, question));
+            questions.spawn(async move {
+                let channel = shared.calls.channel(&address).await?;
+                reply_within(ROUND_TRIP_TIMEOUT, shared.compare(channel)).await
+            });
         }
         // A difference is recorded, and silence is normal at these addresses.
         questions.join_all().await;

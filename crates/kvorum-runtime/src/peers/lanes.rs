@@ -18,8 +18,9 @@ use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
 use crate::inbox::{InputSender, Notice};
-use crate::peers::dial::{CONNECT_TIMEOUT, client_on, greet, was_refused};
+use crate::peers::dial::{PINGS, ROUND_TRIP_TIMEOUT, client_on, greet, no_reply, was_refused};
 use crate::peers::history::Compared;
+use crate::peers::patience::Patience;
 use crate::peers::{Shared, note_unsent};
 
 /// Maximum number of frames that are passed to a connection but not written yet.
@@ -82,24 +83,28 @@ pub(crate) async fn run_lane(
     mut dialer: Dialer,
     lane: Lane,
     mut outbox: Outbox,
-    timeout: ResponseTimeout,
+    mut timeout: ResponseTimeout,
 ) {
     let id = outbox.peer;
+    let mut patience = Patience::new(match (lane, shared.calls.timeouts.vote) {
+        (Lane::Control, limit) if !limit.is_zero() => limit,
+        _ => 2 * ROUND_TRIP_TIMEOUT,
+    });
     while let Some(address) = dialer.address().map(str::to_owned) {
-        let limit = match (lane, shared.calls.timeouts.vote) {
-            (Lane::Control, limit) if !limit.is_zero() => limit,
-            _ => 2 * CONNECT_TIMEOUT,
-        };
         // The peer may start while this attempt fails.
         let peer_start = shared.incoming.next_start_of(id);
-        let opening = tokio::time::timeout(limit, open(&shared, id, &address, lane));
+        let opening = tokio::time::timeout(patience.limit(), open(&shared, id, &address, lane));
         let Some(opened) = outbox.closed_until(opening).await else {
             return;
         };
-        match opened.unwrap_or_else(|_| Err(Status::unavailable("no reply in time"))) {
+        if opened.is_err() {
+            patience.grow();
+        }
+        match opened.unwrap_or_else(|_| Err(no_reply())) {
             Ok(stream) => {
                 tracing::debug!(peer = %format_args!("{id:016x}"), address, ?lane, "connected to peer");
                 dialer.connected();
+                patience.reset();
                 (shared.notices)(Notice::PeerConnected {
                     peer: id,
                     feature_level: stream.feature_level,
@@ -110,8 +115,10 @@ pub(crate) async fn run_lane(
                 if let Some(channel) = stream.to_compare.clone() {
                     comparing.spawn(shared.clone().keep_comparing(channel));
                 }
-                if pump(stream, &mut outbox, &timeout).await.is_none() {
-                    return;
+                match pump(stream, &mut outbox, &timeout).await {
+                    Some(Interruption::Closed) => timeout.patience.reset(),
+                    Some(Interruption::Unanswered) => timeout.patience.grow(),
+                    None => return,
                 }
                 outbox.report_unreachable(None);
             }
@@ -159,7 +166,11 @@ struct Opened {
 }
 
 async fn open(shared: &Arc<Shared>, id: u64, address: &str, lane: Lane) -> Result<Opened, Status> {
-    let channel = shared.calls.channel(address).await?;
+    // The TLS handshake may be silent for as long as an open connection. The caller limits the whole attempt.
+    let channel = shared
+        .calls
+        .channel_within(address, PINGS.interval + PINGS.timeout)
+        .await?;
     let compared = shared.compare(channel.clone()).await?;
     let to_compare = (lane == Lane::Control && compared == Compared::Alike).then(|| channel.clone());
     let mut client = client_on(channel);
@@ -209,7 +220,7 @@ struct Ask {
 /// Limits how long a peer may take to respond to log entries.
 pub(crate) struct ResponseTimeout {
     /// The time limit for each response; zero means no limit.
-    pub(crate) at_most: Duration,
+    pub(crate) patience: Patience,
     pub(crate) answers: Arc<Answers>,
 }
 
@@ -224,8 +235,8 @@ impl ResponseTimeout {
             return None;
         };
         match &raft.body {
-            MessageBody::Append { prev, .. } if !self.at_most.is_zero() => Some(Ask {
-                deadline: Instant::now() + self.at_most,
+            MessageBody::Append { prev, .. } if !self.patience.limit().is_zero() => Some(Ask {
+                deadline: Instant::now() + self.patience.limit(),
                 prev: prev.index,
                 before: self.answers.count.load(Ordering::Relaxed),
             }),
@@ -259,9 +270,16 @@ impl Unanswered {
     }
 }
 
+/// Why a lane needs a new connection.
+enum Interruption {
+    Closed,
+    /// The [`ResponseTimeout`] has expired.
+    Unanswered,
+}
+
 /// Sends messages. Returns `Some` if the connection has ended or must be reopened, and `None` if the peer was removed
 /// or its address changed.
-async fn pump(mut stream: Opened, outbox: &mut Outbox, timeout: &ResponseTimeout) -> Option<()> {
+async fn pump(mut stream: Opened, outbox: &mut Outbox, timeout: &ResponseTimeout) -> Option<Interruption> {
     let mut unanswered = Unanswered::default();
     loop {
         let deadline = async {
@@ -282,19 +300,19 @@ async fn pump(mut stream: Opened, outbox: &mut Outbox, timeout: &ResponseTimeout
                 if unanswered.is_over(&timeout.answers) {
                     tracing::info!(
                         "no answer to log entries for {:?}: reopening the connection",
-                        timeout.at_most
+                        timeout.patience.limit()
                     );
-                    return Some(());
+                    return Some(Interruption::Unanswered);
                 }
             }
             answer = stream.answers.message() => {
                 if !matches!(answer, Ok(Some(_))) {
-                    return Some(());
+                    return Some(Interruption::Closed);
                 }
             }
             next = next => {
                 let Some((place, message)) = next else {
-                    return Some(());
+                    return Some(Interruption::Closed);
                 };
                 let message = message?;
                 // The peer went back to an older version, and the replica had not learned that yet.

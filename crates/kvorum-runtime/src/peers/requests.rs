@@ -1,7 +1,8 @@
 //! The requests that services make of other members.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use kvorum_api::core::peers::PeerCalls;
 use kvorum_proto::current::{
@@ -12,13 +13,17 @@ use tonic::transport::Channel;
 use tonic::{Request, Status};
 
 use crate::peers::PeerNet;
-use crate::peers::dial::unary;
+use crate::peers::dial::{reply_within, unary};
 use crate::peers::handshake::encode;
 
+/// How long a request for a report goes on, even if its caller has stopped waiting.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
+
+#[derive(Clone)]
 pub(crate) struct PeerRequests {
     net: PeerNet,
     /// An open console asks for reports every few seconds, so these connections stay open. They are apart from those of the replica.
-    channels: Mutex<BTreeMap<u64, Channel>>,
+    channels: Arc<Mutex<BTreeMap<u64, Channel>>>,
 }
 
 #[tonic::async_trait]
@@ -43,16 +48,13 @@ impl PeerCalls for PeerRequests {
         self.net.forward_write(leader, request).await
     }
 
-    async fn report(&self, peer: u64, mut request: PeerReportRequest) -> Result<PeerReportResponse, Status> {
-        request.hello = Some(encode(self.net.hello(peer)));
-        // A connection is kept only after an answer. So one that hangs, or whose peer has moved, is not used again.
-        let kept = self.channels().remove(&peer);
-        if let Some(channel) = kept
-            && let Ok(response) = self.ask_on(channel, peer, request.clone()).await
-        {
-            return Ok(response);
-        }
-        self.ask_on(self.net.channel(peer).await?, peer, request).await
+    async fn report(&self, peer: u64, request: PeerReportRequest) -> Result<PeerReportResponse, Status> {
+        // On a long link, the handshakes use up the caller's time. The task goes on, so that the next caller finds a connection.
+        let requests = self.clone();
+        let task =
+            tokio::spawn(async move { reply_within(REPORT_TIMEOUT, requests.ask(peer, request)).await });
+        task.await
+            .map_err(|error| Status::unavailable(error.to_string()))?
     }
 
     fn describe(&self) -> String {
@@ -64,12 +66,24 @@ impl PeerRequests {
     pub(crate) fn new(net: PeerNet) -> Self {
         PeerRequests {
             net,
-            channels: Mutex::default(),
+            channels: Arc::default(),
         }
     }
 
     fn channels(&self) -> MutexGuard<'_, BTreeMap<u64, Channel>> {
         self.channels.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn ask(&self, peer: u64, mut request: PeerReportRequest) -> Result<PeerReportResponse, Status> {
+        request.hello = Some(encode(self.net.hello(peer)));
+        // A connection is kept only after an answer. So one that hangs, or whose peer has moved, is not used again.
+        let kept = self.channels().remove(&peer);
+        if let Some(channel) = kept
+            && let Ok(response) = self.ask_on(channel, peer, request.clone()).await
+        {
+            return Ok(response);
+        }
+        self.ask_on(self.net.channel(peer).await?, peer, request).await
     }
 
     async fn ask_on(

@@ -24,7 +24,7 @@ use kvorum_proto::kvorum::v1::{SnapshotChunk, SnapshotDone, SnapshotOffer};
 use kvorum_raft::{Configuration, LogId, Message, MessageBody, SnapshotMeta};
 use sha2::{Digest, Sha256};
 use tokio::runtime::Handle;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
@@ -222,7 +222,14 @@ impl SnapshotSender {
         {
             let reader = snapshot.take().expect("each attempt returns it");
             let (reader, result) = self
-                .try_once(&address, offer.clone(), &message, reader, is_replaced.clone())
+                .try_once(
+                    &address,
+                    offer.clone(),
+                    &message,
+                    reader,
+                    &mut tries,
+                    is_replaced.clone(),
+                )
                 .await?;
             match result {
                 Ok(()) => return Ok(()),
@@ -242,6 +249,7 @@ impl SnapshotSender {
         offer: SnapshotOffer,
         message: &Message,
         mut reader: SnapshotReader<View>,
+        tries: &mut Tries,
         is_replaced: Arc<AtomicBool>,
     ) -> Result<(SnapshotReader<View>, Result<(), Status>), Status> {
         let mut client = match self.net.shared.calls.connect(address).await {
@@ -258,6 +266,7 @@ impl SnapshotSender {
             Ok(done) => done.into_inner().next_chunk,
             Err(status) => return Ok((reader, Err(status))),
         };
+        tries.resumes_at(resume_at);
         let (chunks, receiver) = mpsc::channel(FRAMES_AHEAD);
         let first = SnapshotChunk {
             hello: Some(hello),
@@ -404,6 +413,15 @@ struct ReceiverShared {
     rebuilder: Rebuilder,
     /// The received part of an interrupted transfer, if any. [`ReceiverShared::load`] takes it out to resume.
     partial: Mutex<Option<Partial>>,
+    latest: Mutex<Option<IncomingStream>>,
+}
+
+/// A stream of chunks that may still be open.
+#[derive(Clone)]
+struct IncomingStream {
+    id: Bytes,
+    /// A value ends the stream. The channel closes when the stream's chunks are in [`ReceiverShared::partial`].
+    stop: watch::Sender<()>,
 }
 
 struct Partial {
@@ -431,6 +449,7 @@ impl SnapshotReceiver {
             notices,
             rebuilder,
             partial,
+            latest: Mutex::default(),
         };
         SnapshotReceiver {
             shared: Arc::new(shared),
@@ -449,6 +468,7 @@ impl SnapshotReceiver {
             .offer
             .ok_or_else(|| Status::invalid_argument("the first chunk of the snapshot has no offer"))?;
         let Some(next) = chunks.message().await? else {
+            self.shared.end_stream_of(&offer.id).await;
             return Ok(SnapshotDone {
                 complete: false,
                 next_chunk: self.shared.next_chunk(&offer.id),
@@ -465,14 +485,23 @@ impl SnapshotReceiver {
     ) -> Result<SnapshotDone, Status> {
         let (frames, receiver) = mpsc::channel(FRAMES_AHEAD);
         let shared = self.shared.clone();
-        let load = tokio::task::spawn_blocking(move || shared.load(offer, receiver));
+        let mut stop = shared.begin_stream_of(offer.id.clone());
+        let loading = stop.clone();
+        let load = tokio::task::spawn_blocking(move || {
+            let done = shared.load(offer, receiver);
+            drop(loading);
+            done
+        });
         let mut chunk = Some(first);
         while let Some(some) = chunk {
             // Sending fails only if the `load` task has ended. Its result is returned below.
             if frames.send(some).await.is_err() {
                 break;
             }
-            chunk = chunks.message().await?;
+            chunk = tokio::select! {
+                next = chunks.message() => next?,
+                Ok(()) = stop.changed() => None,
+            };
         }
         drop(frames);
         load.await
@@ -481,6 +510,22 @@ impl SnapshotReceiver {
 }
 
 impl ReceiverShared {
+    fn begin_stream_of(&self, id: Bytes) -> watch::Receiver<()> {
+        let (stop, stopped) = watch::channel(());
+        *self.latest.lock().expect("no panic while held") = Some(IncomingStream { id, stop });
+        stopped
+    }
+
+    /// The sender can be back before this member has noticed the broken connection, or has stored the last chunks. The old stream
+    /// then still holds all that has arrived, and the transfer would start from nothing.
+    async fn end_stream_of(&self, id: &Bytes) {
+        let latest = self.latest.lock().expect("no panic while held").clone();
+        if let Some(stream) = latest.filter(|stream| stream.id == *id) {
+            stream.stop.send_replace(());
+            stream.stop.closed().await;
+        }
+    }
+
     fn next_chunk(&self, id: &Bytes) -> u64 {
         let partial = self.partial.lock().expect("no panic while held");
         partial

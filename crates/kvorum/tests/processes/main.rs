@@ -68,6 +68,7 @@ mod rust_client;
 mod settings;
 mod sick;
 mod sites;
+mod slow_peers;
 mod starting;
 mod stop;
 mod strangers;

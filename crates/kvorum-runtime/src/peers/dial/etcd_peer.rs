@@ -2,16 +2,15 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
 use kvorum_options::Address;
 use kvorum_tls::{Connector, tcp};
 use rustls::ClientConfig;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::time::timeout;
 
-use super::Calls;
+use super::{Calls, ROUND_TRIP_TIMEOUT};
 
-const TIMEOUT: Duration = Duration::from_secs(2);
 const ANSWER_BYTES_MAX: u64 = 4096;
 
 trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
@@ -21,13 +20,16 @@ impl Calls {
     /// Whether etcd answers at the address. Call this after a call to kvorum has failed there: a port that kvorum shares with its
     /// clients answers in the same way.
     pub(crate) async fn is_etcd_at(&self, address: &str) -> bool {
-        let asked = tokio::time::timeout(TIMEOUT, self.tells_etcds_version(address)).await;
+        let Ok(Ok(stream)) = timeout(ROUND_TRIP_TIMEOUT, self.open_for_http1(address)).await else {
+            return false;
+        };
+        let asked = timeout(ROUND_TRIP_TIMEOUT, Self::tells_etcds_version(stream, address)).await;
         matches!(asked, Ok(Ok(true)))
     }
 
-    async fn tells_etcds_version(&self, address: &str) -> io::Result<bool> {
+    async fn open_for_http1(&self, address: &str) -> io::Result<Box<dyn Stream>> {
         let Address { host, port } = address.parse().map_err(io::Error::other)?;
-        let mut stream: Box<dyn Stream> = match &self.tls {
+        Ok(match &self.tls {
             Some(tls) if !self.plaintext_peers.permits(address) => {
                 let mut config = ClientConfig::clone(&tls.calls());
                 config.alpn_protocols.clear();
@@ -35,7 +37,10 @@ impl Calls {
                 Box::new(Connector { config, host, port }.stream().await?)
             }
             _ => Box::new(tcp::connect(address).await?),
-        };
+        })
+    }
+
+    async fn tells_etcds_version(mut stream: Box<dyn Stream>, address: &str) -> io::Result<bool> {
         let request = format!("GET /version HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
         stream.write_all(request.as_bytes()).await?;
         stream.flush().await?;

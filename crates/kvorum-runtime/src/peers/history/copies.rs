@@ -10,11 +10,12 @@ use kvorum_model::Command;
 use kvorum_node::history::{Provenance, Witness};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
+use tonic::transport::Channel;
 
 use super::{exchange, has_quorum};
 use crate::clock;
 use crate::peers::Shared;
-use crate::peers::dial::CONNECT_TIMEOUT;
+use crate::peers::dial::ROUND_TRIP_TIMEOUT;
 
 /// A cluster in which the original runs gets so many election timeouts to show a quorum. A copy may call during an election.
 const ELECTION_TIMEOUTS: u32 = 10;
@@ -62,14 +63,18 @@ impl Shared {
         let mut questions = JoinSet::new();
         for address in addresses.into_values().flatten() {
             let shared = self.clone();
-            questions.spawn(async move { timeout(CONNECT_TIMEOUT, shared.peer_at(&address)).await.ok()? });
+            questions.spawn(async move {
+                let channel = shared.calls.channel(&address).await.ok()?;
+                timeout(ROUND_TRIP_TIMEOUT, shared.peer_behind(channel))
+                    .await
+                    .ok()?
+            });
         }
         questions.join_all().await.into_iter().flatten().collect()
     }
 
-    /// The process at `address`, if it has this member's history.
-    async fn peer_at(&self, address: &str) -> Option<Witness> {
-        let channel = self.calls.channel(address).await.ok()?;
+    /// The process behind `channel`, if it has this member's history.
+    async fn peer_behind(&self, channel: Channel) -> Option<Witness> {
         let own = self.witness().await.ok()?;
         let peer = exchange(channel, own.clone()).await.ok()?;
         let difference = self.meet_witness(peer.clone()).await.ok()?;
