@@ -72,9 +72,18 @@ def check_logs(world: World) -> None:
             raise Violation(f"{log.stem} {panic}{rest[:300]}")
 
 
+def has_started(machine: Machine) -> bool:
+    """Whether a member serves local reads or waits for its operator. One that catches up lists a failed check."""
+    try:
+        _, page = gateway.get(machine.client_port, "/readyz/serializable_read", 1.0)
+    except NotYet:
+        return False
+    return not page.startswith("[-]")
+
+
 def let_start(machines: list[Machine]) -> None:
     """Gives members that may refuse, wait or serve the time to choose."""
-    within(START_S, lambda: all(not one.is_alive() or gateway.is_live(one.client_port) for one in machines))
+    within(START_S, lambda: all(not one.is_alive() or has_started(one) for one in machines))
 
 
 def check_strangers(world: World, strangers: list[Machine]) -> None:

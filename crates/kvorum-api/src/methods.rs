@@ -52,6 +52,8 @@ pub struct MethodInfo {
     pub(crate) on_standby: bool,
     /// Whether a member accepts the method after it has lost its files.
     pub(crate) without_files: bool,
+    /// Whether a member accepts the method while no quorum confirms the end of its log. Such a method shows no keys.
+    pub(crate) in_doubt: bool,
     /// Whether clients call the method to [resume](super::resuming) their streams.
     pub(crate) resumes: bool,
     /// Whether a refusal can cost a lease or block a lock. Such calls have a reserve of memory.
@@ -163,11 +165,11 @@ pub static METHODS: &[MethodInfo] = &[
     operate(CLUSTER, "MemberAdd", Admin).leader(EachCall).gateway(&["cluster/member/add"]),
     operate(CLUSTER, "MemberRemove", Admin).leader(EachCall).gateway(&["cluster/member/remove"]),
     operate(CLUSTER, "MemberUpdate", Admin).leader(EachCall).gateway(&["cluster/member/update"]),
-    read(CLUSTER, "MemberList", User).leader(LinearizableMemberList).gateway(&["cluster/member/list"]),
+    read(CLUSTER, "MemberList", User).in_doubt().leader(LinearizableMemberList).gateway(&["cluster/member/list"]),
     operate(CLUSTER, "MemberPromote", Admin).leader(EachCall).gateway(&["cluster/member/promote"]),
 
     operate(MAINTENANCE, "Alarm", User).leader(EachCall).audited(ByContent).gateway(&["maintenance/alarm"]),
-    read(MAINTENANCE, "Status", User).without_files().start(AtOnce).on_learners().gateway(&["maintenance/status"]),
+    read(MAINTENANCE, "Status", User).in_doubt().without_files().start(AtOnce).on_learners().gateway(&["maintenance/status"]),
     operate(MAINTENANCE, "Defragment", Admin).gateway(&["maintenance/defragment"]),
     operate(MAINTENANCE, "Hash", Admin).gateway(&["maintenance/hash"]),
     operate(MAINTENANCE, "HashKV", Admin).gateway(&["maintenance/hashkv"]),
@@ -203,8 +205,8 @@ pub static METHODS: &[MethodInfo] = &[
     write(ELECTION, "Resign", Keys).urgent().gateway(&["election/resign"]),
 
     write(KVORUM, "RegisterSession", User),
-    read(KVORUM, "Status", User).without_files().start(AtOnce),
-    read(KVORUM, "Members", User),
+    read(KVORUM, "Status", User).in_doubt().without_files().start(AtOnce),
+    read(KVORUM, "Members", User).in_doubt(),
     write(KVORUM, "MemberAdd", Admin),
     write(KVORUM, "MemberAddLearner", Admin),
     write(KVORUM, "MemberPromote", Admin),
@@ -326,6 +328,7 @@ const fn operate(service: &'static str, name: &'static str, permission: Permissi
         on_learners: !is_etcd,
         on_standby: true,
         without_files: false,
+        in_doubt: false,
         resumes: false,
         is_urgent: false,
     }
@@ -369,6 +372,11 @@ impl MethodInfo {
 
     const fn without_files(mut self) -> Self {
         self.without_files = true;
+        self
+    }
+
+    const fn in_doubt(mut self) -> Self {
+        self.in_doubt = true;
         self
     }
 

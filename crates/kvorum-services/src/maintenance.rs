@@ -45,6 +45,7 @@ impl MaintenanceService {
         let db_bytes = store_metrics.disk_bytes.max(DB_BYTES_MIN) as i64;
 
         let line = |present: Present| match present.condition {
+            Condition::NoLeader if core.handle.is_in_doubt() => core.handle.why_not_ready(),
             Condition::NoLeader => "etcdserver: no leader".to_owned(),
             _ => present.to_string(),
         };

@@ -61,6 +61,7 @@ impl Conditions {
             Condition::CutOff if handle.lost_files().is_some() => None,
             Condition::CutOff => when(!status.connected, "writes and linearizable reads wait"),
             Condition::NoLeader => when(status.leader == 0, "no leader is known"),
+            Condition::CatchingUp if handle.is_in_doubt() => Some(handle.why_not_ready()),
             Condition::CatchingUp => {
                 let holds = status.connected && !handle.is_ready() && handle.damage().is_none();
                 holds.then(|| format!("{} of {} entries are applied", status.applied, status.commit))

@@ -278,13 +278,17 @@ impl Services {
         if method.without_files && replica.lost_files().is_some() && replica.state().cluster().uuid != 0 {
             return entry.service.call(request);
         }
-        if method.start == Start::AtOnce {
+        let in_doubt = method.in_doubt;
+        let answers_anyway = move |replica: &ReplicaHandle| in_doubt && replica.is_in_doubt();
+        if method.start == Start::AtOnce && !answers_anyway(&replica) {
             return Box::pin(std::future::ready(Ok(replica.not_ready().into_http())));
         }
         let (services, name) = (self.clone(), entry.name);
         Box::pin(async move {
             let deadline = replica.deadline(timeout_of(request.headers()));
-            if let Err(refused) = replica.ready_for(wanted, deadline).await {
+            if let Err(refused) = replica.ready_for(wanted, deadline).await
+                && !answers_anyway(&replica)
+            {
                 return Ok(refused.into_http());
             }
             if may_refuse(&replica)

@@ -436,6 +436,17 @@ impl ReplicaHandle {
         self.is_ready() || self.0.standing.borrow().0 >= wanted
     }
 
+    /// Whether this member has applied all entries that it knows as committed, and has waited in vain for a leader to decide on the
+    /// rest of its log. It can then describe itself and its cluster, but its keys may be older than those that it has served.
+    pub fn is_in_doubt(&self) -> bool {
+        let status = self.status();
+        let is_stranded = status.is_stranded && status.readiness == Readiness::CatchingUp;
+        let is_intact = self.damage().is_none() && self.lost_files().is_none();
+        // A new member knows no users until it has applied the entry that has added it.
+        let has_joined = status.cluster.members.contains_key(&status.id);
+        is_stranded && is_intact && has_joined && status.applied >= status.commit
+    }
+
     /// Waits until this member's readiness is at least `wanted`. Until a restarted member has caught up, its keys and
     /// users may be older than those it served before, so requests must wait.
     ///

@@ -51,7 +51,12 @@ pub(super) async fn health(core: &Core, query: &str) -> Response<Body> {
         .conditions()
         .failing(check)
         .find(|present| !is_excluded(present));
-    let local = local_read(core);
+    // With `serializable=true`, this is the liveness probe of many installers.
+    let local = if is_local {
+        store_works(core)
+    } else {
+        local_read(core)
+    };
     let mut serves = local.is_ok();
     let mut failure = failing
         .map(health_reason)
@@ -105,11 +110,17 @@ fn health_reason(Present { condition, detail }: Present) -> String {
     }
 }
 
-/// Reads one key of this member's own state, to check that the store works.
+/// Checks that this member serves local reads.
 fn local_read(core: &Core) -> Result<(), String> {
     if !core.handle.is_ready_for(Readiness::LocalOnly) {
         return Err(core.handle.why_not_ready());
     }
+    store_works(core)
+}
+
+/// Reads one key of this member's own state. The result is not shown, so the member need not have caught up.
+fn store_works(core: &Core) -> Result<(), String> {
+    passes(core, Check::LocalRead)?;
     let read = RangeRequest {
         range: KeyRange::point("health"),
         ..RangeRequest::default()
@@ -174,7 +185,8 @@ impl Probe {
             let result = match self {
                 // A restart ends no condition, and would make the rebuild of a damaged store begin again.
                 Probe::Livez if passes(core, Check::LocalRead).is_err() => Ok(()),
-                _ => perform(core, check).await,
+                Probe::Livez => store_works(core),
+                Probe::Readyz => perform(core, check).await,
             };
             let endpoint = if self == Probe::Livez { "livez" } else { "readyz" };
             core.metrics.note_health_check(endpoint, check, result.is_ok());

@@ -280,6 +280,33 @@ async fn lone_survivor_says_why_it_refuses_and_what_to_do() {
         "{text}"
     );
     assert_eq!(log().await.matches(&restore).count(), 1);
+    check_probes_without_quorum(address).await;
+}
+
+/// A member whose log has an uncommitted end is alive and describes itself, but shows no keys.
+async fn check_probes_without_quorum(address: &str) {
+    for path in ["/livez", "/health?serializable=true", "/metrics", "/version"] {
+        let (code, text) = request("GET", address, path, b"").await.unwrap();
+        assert_eq!(code, 200, "{path}: {text}");
+    }
+    let status = eventually("it has applied its committed entries", PATIENCE, async || {
+        let (code, text) = request("POST", address, "/v3/maintenance/status", b"{}")
+            .await
+            .ok()?;
+        (code == 200).then_some(text)
+    })
+    .await;
+    assert!(status.contains("no majority has confirmed"), "{status}");
+    let listed = crate::program::try_run(&["member", "list", "--endpoints", address]).await;
+    assert!(listed.stdout.contains("n3"), "{listed:?}");
+    for (path, expected) in [
+        ("/v3/cluster/member/list", "\"n3\""),
+        ("/v3/maintenance/snapshot", "no majority has confirmed"),
+        ("/v3/maintenance/hashkv", "no majority has confirmed"),
+    ] {
+        let (_, text) = request("POST", address, path, b"{}").await.unwrap();
+        assert!(text.contains(expected), "{path}: {text:.200}");
+    }
 }
 
 /// An idle cluster's last write is marked as committed on each disk: a lone survivor serves it by itself.

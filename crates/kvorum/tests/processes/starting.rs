@@ -43,7 +43,12 @@ async fn waiting_member_is_alive_on_a_port_that_it_shares_with_peers() {
     std::fs::create_dir_all(member.data_dir.join("set-aside-old")).unwrap();
     member.start();
     member.waits_with(&["set-aside-old"]).await;
-    for (path, status) in [("/livez", 200), ("/readyz", 503)] {
+    for (path, status) in [
+        ("/livez", 200),
+        ("/health?exclude=NOSPACE&serializable=true", 200),
+        ("/health", 503),
+        ("/readyz", 503),
+    ] {
         assert_eq!(request("GET", &member.client, path, b"").await.unwrap().0, status);
     }
 }

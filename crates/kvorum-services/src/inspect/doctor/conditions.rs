@@ -34,6 +34,7 @@ impl Cluster<'_> {
     fn explains(&self, report: &MemberReport, condition: Condition) -> bool {
         match condition {
             Condition::CutOff => self.no_leader().is_some(),
+            Condition::CatchingUp => has(report, Condition::CutOff),
             Condition::Behind | Condition::Shedding => has(report, Condition::MergeDebt),
             Condition::Paced => self.reports.iter().any(|other| has(other, Condition::MergeDebt)),
             _ => false,
