@@ -1,12 +1,14 @@
 //! The second copy of term and vote: the file `vote`.
 //!
 //! It is written after the log's copy is durable, so a file that is ahead proves that the log lost what was durable.
-//! The file that replaces it is claimed beforehand: a vote does not need free space.
+//! It is overwritten in place, which takes one sync and no free space. It fits into one sector. If a crash tears it all the
+//! same, its checksum fails, and recovery writes it again from the log.
 
+use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::WalError;
-use crate::disk::{Disk, DiskFile, is_no_space, read_file, replace_file_durably, temporary_path};
+use crate::disk::{Disk, DiskFile, read_file, replace_file_durably, write_all_at};
 use crate::format::{Defect, FORMAT_VERSION, VOTE_BYTES, decode_vote, encode_vote};
 use crate::types::{HardState, VoteCopy};
 
@@ -21,15 +23,12 @@ pub enum FoundVote {
 #[derive(Debug)]
 pub struct VoteFile {
     path: PathBuf,
-    /// Whether the file that will replace it has its space.
-    claimed: bool,
 }
 
 impl VoteFile {
     pub fn new(dir: &Path) -> VoteFile {
         VoteFile {
             path: dir.join("vote"),
-            claimed: false,
         }
     }
 
@@ -37,7 +36,7 @@ impl VoteFile {
         let bytes = match read_file(disk, &self.path, 1 << 16) {
             Ok(Some(bytes)) => bytes,
             Ok(None) => return Ok(FoundVote::Missing),
-            Err(e) if e.kind() == std::io::ErrorKind::InvalidData => return Ok(FoundVote::Bad),
+            Err(e) if e.kind() == io::ErrorKind::InvalidData => return Ok(FoundVote::Bad),
             Err(e) => return Err(WalError::io("reading", &self.path, &e)),
         };
         match decode_vote(&bytes) {
@@ -107,37 +106,20 @@ impl VoteFile {
         })
     }
 
-    /// Claims the space of the next replacement. A full disk is `None`: nothing changed, try again.
-    pub fn claim<D: Disk>(&mut self, disk: &D) -> Result<Option<()>, WalError> {
-        if self.claimed {
-            return Ok(Some(()));
-        }
-        let temporary = temporary_path(&self.path);
-        let claim = || {
-            let file = disk.open_or_create(&temporary)?;
-            file.preallocate(VOTE_BYTES as u64)?;
-            file.sync_all()?;
-            crate::disk::sync_parent(disk, &self.path)
-        };
-        match claim() {
-            Ok(()) => {
-                self.claimed = true;
-                Ok(Some(()))
+    /// Makes `hard_state` durable in the file, and creates the file if it is missing or has the wrong size.
+    pub fn write<D: Disk>(&self, disk: &D, hard_state: HardState, identity: &[u8]) -> io::Result<()> {
+        let bytes = encode_vote(hard_state, identity);
+        match disk.open(&self.path) {
+            Ok(file) if file.size()? == VOTE_BYTES as u64 => {
+                write_all_at(&file, &bytes, 0)?;
+                file.sync_data()
             }
-            Err(e) if is_no_space(&e) => Ok(None),
-            Err(e) => Err(WalError::io("claiming space for", &temporary, &e)),
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+            _ => replace_file_durably(disk, &self.path, &bytes),
         }
     }
 
-    /// Replaces the file; durable on return.
-    pub fn replace<D: Disk>(
-        &mut self,
-        disk: &D,
-        hard_state: HardState,
-        identity: &[u8],
-    ) -> Result<(), WalError> {
-        self.claimed = false;
-        replace_file_durably(disk, &self.path, &encode_vote(hard_state, identity))
-            .map_err(|e| WalError::io("replacing", &self.path, &e))
+    pub fn path(&self) -> &Path {
+        &self.path
     }
 }

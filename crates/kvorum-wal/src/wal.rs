@@ -5,7 +5,7 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockWriteGuard};
 
 use crate::WalError;
 use crate::batch::{Batch, Place};
-use crate::disk::{Disk, DiskFile, ListedFile, LockError, write_all_at};
+use crate::disk::{Disk, DiskFile, ListedFile, LockError, is_no_space, sync_parent, write_all_at};
 use crate::format::{
     HEAD_RECORD_BYTES, IDENTITY_BYTES_MAX, PAGE_BYTES, Record, TRUNCATE_RECORD_BYTES, base_record_bytes,
     frame_span,
@@ -16,7 +16,7 @@ use crate::reader::{SharedIndex, WalReader};
 use crate::recovery::{Found, recover};
 use crate::segments::{Active, SegmentFile, Spares, segment_number};
 use crate::state::LogState;
-use crate::types::{Appended, Base, HardState, Recovered, Space, Stats, VoteCopy, Write};
+use crate::types::{Appended, Base, HardState, Recovered, Space, Stats, Write};
 use crate::vote::VoteFile;
 
 /// The log of one member, open for writing. One thread writes; see [`Wal::reader`] for the others.
@@ -78,7 +78,7 @@ impl<D: Disk> Wal<D> {
         check_identity(identity)?;
         disk.create_dir(dir)
             .map_err(|e| WalError::io("making", dir, &e))?;
-        crate::disk::sync_parent(&disk, dir).map_err(|e| WalError::io("syncing the parent of", dir, &e))?;
+        sync_parent(&disk, dir).map_err(|e| WalError::io("syncing the parent of", dir, &e))?;
         let lock = lock(&disk, dir)?;
         let files = disk.list(dir).map_err(|e| WalError::io("reading", dir, &e))?;
         if has_segments(&files) {
@@ -114,8 +114,7 @@ impl<D: Disk> Wal<D> {
         wal.plan(std::slice::from_ref(initial))?;
         // The segment gets its name last: a file with a segment's name means a log.
         wal.commit(initial.encoded_bytes(), |batch| batch.write(initial))?;
-        wal.persist_vote()?;
-        wal.claim_vote()?;
+        wal.establish_vote()?;
         wal.spares.install(&wal.disk, &spare, &wal.current)?;
         Ok(wal)
     }
@@ -143,12 +142,10 @@ impl<D: Disk> Wal<D> {
         disk.sync_dir(dir).map_err(|e| WalError::io("syncing", dir, &e))?;
         let files = disk.list(dir).map_err(|e| WalError::io("reading", dir, &e))?;
         let found = recover(&disk, dir, &files, identity, options.recover_bytes_max)?;
-        let mut vote = VoteFile::new(options.vote_dir.as_deref().unwrap_or(dir));
+        let vote = VoteFile::new(options.vote_dir.as_deref().unwrap_or(dir));
         let vote_found = vote.read(&disk, identity)?;
         let vote_copy = vote.compare(found.hard_state_after_tail(), &vote_found)?;
 
-        // Before anything else takes the space; a full disk shows below, where the segments are claimed.
-        vote.claim(&disk)?;
         let mut spares = Spares::new(dir, options.segment_bytes);
         spares.adopt(&disk, &files)?;
         let give_back = |segments: &[Arc<SegmentFile<D::File>>]| give_back_list(segments, &options);
@@ -200,10 +197,7 @@ impl<D: Disk> Wal<D> {
         })?;
         // On a full disk, this frees the space that a repair of the vote file needs.
         wal.clean_up(&last.0, end, &superseded)?;
-        if vote_copy != VoteCopy::Agreed {
-            wal.claim_vote()?;
-            wal.persist_vote()?;
-        }
+        wal.establish_vote()?;
         let mut recovered = collected.finish(&wal.state);
         recovered.report = report;
         wal.stats = Stats::default();
@@ -220,8 +214,7 @@ impl<D: Disk> Wal<D> {
     pub fn append(&mut self, writes: &[Write]) -> Result<Appended, WalError> {
         self.check()?;
         let groups = self.plan(writes)?;
-        let votes = writes.iter().any(|write| write.hard_state.is_some());
-        self.reserve(&groups, votes).map_err(|e| self.latch(e))?;
+        self.reserve(&groups).map_err(|e| self.latch(e))?;
         let mut appended = Appended {
             batch: self.next_batch - 1,
             ..Appended::default()
@@ -272,7 +265,7 @@ impl<D: Disk> Wal<D> {
         self.check_base(&to)?;
         self.state.clone().purge(&to).map_err(WalError::Invalid)?;
         let payload_bytes = base_record_bytes(&to);
-        let reserved = self.reserve(&[(1, payload_bytes)], false);
+        let reserved = self.reserve(&[(1, payload_bytes)]);
         let can_write = self.ready() > 0 || frame_span(payload_bytes) <= self.unused_bytes();
         match reserved {
             Err(WalError::NoSpace { .. }) if can_write && self.purge_frees(to.index) => {}
@@ -297,7 +290,7 @@ impl<D: Disk> Wal<D> {
             return Ok(());
         }
         // A batch that fills the rest of the segment would need the next one, too.
-        self.reserve(&[(0, self.unused_bytes() as usize)], false)
+        self.reserve(&[(0, self.unused_bytes() as usize)])
             .map_err(|e| self.latch(e))?;
         self.rotate()
             .and_then(|()| self.commit(0, |_| {}))
@@ -524,7 +517,7 @@ impl<D: Disk> Wal<D> {
     }
 
     /// Makes sure that the batches fit into claimed space, all of them, leaving recovery its segment.
-    fn reserve(&mut self, groups: &[(usize, usize)], votes: bool) -> Result<(), WalError> {
+    fn reserve(&mut self, groups: &[(usize, usize)]) -> Result<(), WalError> {
         // At most one configuration is restated, and none is larger than the limit.
         let head = HEAD_RECORD_BYTES + self.options.configuration_bytes_max;
         let (mut offset, mut end, mut rotations) =
@@ -547,9 +540,6 @@ impl<D: Disk> Wal<D> {
         }
         while (rotations > 0 || takes_kept_end) && self.ready() <= rotations {
             self.claim_spare()?;
-        }
-        if votes {
-            self.claim_vote()?;
         }
         Ok(())
     }
@@ -579,17 +569,6 @@ impl<D: Disk> Wal<D> {
         result
     }
 
-    fn claim_vote(&mut self) -> Result<(), WalError> {
-        if self.vote.claim(&self.disk)?.is_none() {
-            self.space = Space::Exhausted;
-            return Err(WalError::NoSpace {
-                dir: self.dir.clone(),
-                bytes: PAGE_BYTES,
-            });
-        }
-        Ok(())
-    }
-
     /// Claims ahead, unless the disk was full the last time.
     fn claim_ahead(&mut self) -> Result<(), WalError> {
         if self.space == Space::Exhausted {
@@ -598,9 +577,7 @@ impl<D: Disk> Wal<D> {
         if self.prepared.is_none() {
             self.spares.forget_deleted(&self.disk)?;
         }
-        // The vote's space first, it is small; then the next segment, and the spares.
         let mut claim = || {
-            self.claim_vote()?;
             while self.ready() < self.options.spare_segments_min + 1 {
                 self.claim_spare()?;
             }
@@ -706,10 +683,23 @@ impl<D: Disk> Wal<D> {
         Ok(bytes)
     }
 
+    /// Makes the vote file and its name durable at a start. A file that already looks right may be only in the page cache.
+    fn establish_vote(&self) -> Result<(), WalError> {
+        let written = self.vote.write(&self.disk, self.state.hard_state, &self.identity);
+        match written.and_then(|()| sync_parent(&self.disk, self.vote.path())) {
+            Err(error) if is_no_space(&error) => Err(WalError::NoSpace {
+                dir: self.dir.clone(),
+                bytes: PAGE_BYTES,
+            }),
+            result => result.map_err(|e| WalError::io("writing", self.vote.path(), &e)),
+        }
+    }
+
     fn persist_vote(&mut self) -> Result<(), WalError> {
-        let hard_state: HardState = self.state.hard_state;
-        self.vote.replace(&self.disk, hard_state, &self.identity)?;
-        self.stats.other_syncs += 2;
+        self.vote
+            .write(&self.disk, self.state.hard_state, &self.identity)
+            .map_err(|e| WalError::io("writing", self.vote.path(), &e))?;
+        self.stats.other_syncs += 1;
         self.stats.bytes_written += crate::format::VOTE_BYTES as u64;
         Ok(())
     }

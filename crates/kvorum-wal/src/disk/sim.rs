@@ -77,6 +77,7 @@ struct State {
     capacity: Option<u64>,
     ios: u64,
     reads: u64,
+    syncs: u64,
     faults: BTreeMap<u64, Fault>,
     read_faults: BTreeSet<u64>,
 }
@@ -400,6 +401,7 @@ impl SimDisk {
             capacity: None,
             ios: 0,
             reads: 0,
+            syncs: 0,
             faults: BTreeMap::new(),
             read_faults: BTreeSet::new(),
         };
@@ -453,6 +455,11 @@ impl SimDisk {
     /// How many changing IOs there were since the disk was made.
     pub fn ios(&self) -> u64 {
         self.state().ios
+    }
+
+    /// How many syncs of files and directories there were since the disk was made.
+    pub fn syncs(&self) -> u64 {
+        self.state().syncs
     }
 
     /// How many reads there were since the disk was made.
@@ -616,6 +623,7 @@ impl Disk for SimDisk {
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         let mut state = self.state();
         let fault = state.io(self.life)?;
+        state.syncs += 1;
         let (synced, rest) = std::mem::take(&mut state.pending_names)
             .into_iter()
             .partition(|c| c.touches(dir));
@@ -668,6 +676,7 @@ impl SimFile {
     fn sync(&self) -> io::Result<()> {
         let mut state = self.disk.state();
         let fault = state.io(self.disk.life)?;
+        state.syncs += 1;
         let inode = state.inode(self.inode)?;
         match fault {
             None | Some(Fault::ShortWrite) => inode.sync(),

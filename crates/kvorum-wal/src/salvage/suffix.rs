@@ -210,7 +210,7 @@ impl<F> Suffix<F> {
             return Ok(self.hard_state);
         }
 
-        // The vote file is replaced before the next batch is written, so it has every vote of a lost frame. It must still fit
+        // The vote file is durable before the next batch is written, so it has every vote of a lost frame. It must still fit
         // the rest: a file with a lower term is an old copy, and a higher term may mean that the log has also lost its end.
         let known = self.hard_state;
         let term = known.term.max(self.entry_term).max(stored.term);

@@ -106,6 +106,20 @@ fn a_vote_is_durable_in_both_copies() {
     }
 }
 
+/// On a slow disk, each further sync prolongs every election.
+#[test]
+fn a_vote_takes_one_sync_for_each_copy() {
+    let disk = SimDisk::new(1);
+    let mut wal = create(&disk);
+    wal.prepare_next().unwrap();
+    for term in 1..=3 {
+        let before = disk.syncs();
+        wal.append(&[vote(term, 1)]).unwrap();
+        wal.prepare_next().unwrap();
+        assert_eq!(disk.syncs() - before, 2);
+    }
+}
+
 /// "A truncation in several steps that a crash cut in half": cut, replacement, vote and commit mark are one.
 #[test]
 fn a_truncation_is_one_step() {
