@@ -44,6 +44,12 @@ impl Configuration {
         !self.is_joint() && self.voters.len() == 1 && self.voters.contains(&id)
     }
 
+    /// The voters that a joint configuration removes. Their votes count until the final configuration is committed.
+    pub fn leaving(&self) -> impl Iterator<Item = MemberId> {
+        let stays = |id: &MemberId| self.voters.contains(id) || self.learners_next.contains(id);
+        self.outgoing.iter().copied().filter(move |id| !stays(id))
+    }
+
     /// Everyone in it, ascending.
     pub fn members(&self) -> BTreeSet<MemberId> {
         self.voters
@@ -142,11 +148,8 @@ impl Configuration {
     /// The final configuration of a joint one: the outgoing half leaves or listens (MB5).
     pub fn leave(&self) -> Configuration {
         let mut next = self.clone();
-        for id in std::mem::take(&mut next.outgoing) {
-            if !next.voters.contains(&id) && !next.learners_next.contains(&id) {
-                next.removed.insert(id);
-            }
-        }
+        next.removed.extend(self.leaving());
+        next.outgoing.clear();
         next.learners.append(&mut next.learners_next);
         next
     }

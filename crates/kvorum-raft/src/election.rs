@@ -1,4 +1,4 @@
-//! Terms, votes and who leads (EL1–EL13, RS6, SM1).
+//! Terms, votes and who leads (EL1–EL13, EL20, RS6, SM1).
 //!
 //! Also the door for every message: cluster, membership and term are judged here before anything else.
 
@@ -53,6 +53,7 @@ impl Raft {
         {
             return self.send(message.from, MessageBody::Removed);
         }
+        self.patience.note_contact(message.from);
         let passes = match message.term.cmp(&self.hard_state.term) {
             std::cmp::Ordering::Greater => self.judge_higher_term(&message),
             std::cmp::Ordering::Less => self.judge_lower_term(&message),
@@ -79,7 +80,12 @@ impl Raft {
                     );
                     return false;
                 }
+                let discards_vote = self.patience.is_writing();
                 self.become_follower(message.term, 0);
+                if discards_vote {
+                    // EL19: a candidate that never gets a response would take this slow member for unreachable.
+                    self.send(message.from, MessageBody::HigherTerm);
+                }
                 true
             }
             ref body if body.is_from_leader() => {
@@ -217,6 +223,7 @@ impl Raft {
             self.become_follower(self.hard_state.term, from);
         }
         self.clock.heard(from);
+        self.patience.reset();
         self.await_turn();
         true
     }
@@ -283,6 +290,7 @@ impl Raft {
         if vote == 0 {
             self.hard_state.vote = from;
             self.writes.hard_state(self.hard_state);
+            self.await_election();
         }
         self.become_follower(self.hard_state.term, 0);
         self.clock.restart_timeout();
@@ -360,6 +368,9 @@ impl Raft {
 
     /// The wait for a leader is over.
     pub(crate) fn time_out(&mut self) {
+        if self.extend_election() {
+            return;
+        }
         if self.may_campaign() && !self.gives_way() {
             self.campaign(false);
         } else {
@@ -424,6 +435,7 @@ impl Raft {
         let mut campaign = self.new_campaign();
         let (number, last, me) = (campaign.number, self.log.last(), self.options.id);
         self.set_term(self.hard_state.term + 1, me);
+        self.await_election();
         for peer in self.ask_voters(&mut campaign) {
             self.send_when_durable(
                 peer,
@@ -443,6 +455,23 @@ impl Raft {
         self.state = State::Candidate(campaign);
     }
 
+    /// EL20: a candidate asks again for the votes that it lacks, because a request or its response may be lost.
+    pub(crate) fn repeat_vote_requests(&mut self) {
+        let State::Candidate(campaign) = &self.state else {
+            return;
+        };
+        let request = MessageBody::Vote {
+            campaign: campaign.number,
+            last: self.log.last(),
+            forced: false,
+        };
+        let mut missing = self.other_voters();
+        missing.retain(|id| !campaign.granted.contains(id));
+        for peer in missing {
+            self.send_when_durable(peer, request.clone());
+        }
+    }
+
     /// What every campaign starts with: the leader is forgotten (EL4), the timeout drawn anew (EL9).
     fn new_campaign(&mut self) -> Campaign {
         self.drop_reads();
@@ -455,16 +484,17 @@ impl Raft {
     /// The voters to ask; this member counts itself only where it is one (EL10).
     fn ask_voters(&self, campaign: &mut Campaign) -> Vec<MemberId> {
         let me = self.options.id;
-        let configuration = self.log.configuration();
-        if configuration.is_voter(me) {
+        if self.log.configuration().is_voter(me) {
             campaign.granted.insert(me);
         }
-        let voters: BTreeSet<_> = configuration
-            .voters
-            .union(&configuration.outgoing)
-            .copied()
-            .collect();
-        voters.into_iter().filter(|&id| id != me).collect()
+        self.other_voters()
+    }
+
+    /// The voters of both halves of the newest configuration, without this member.
+    pub(crate) fn other_voters(&self) -> Vec<MemberId> {
+        let configuration = self.log.configuration();
+        let voters = configuration.voters.union(&configuration.outgoing);
+        voters.copied().filter(|&id| id != self.options.id).collect()
     }
 
     /// Follows `leader` (0: nobody yet) in `term`, which is the current one or a higher one.
@@ -484,6 +514,9 @@ impl Raft {
         }
         if !was_follower {
             self.clock.redraw();
+        }
+        if new_term && !was_follower && leader == 0 {
+            self.await_election();
         }
         if new_term || leader != 0 || !was_follower {
             self.leader = leader;
@@ -508,6 +541,7 @@ impl Raft {
             leader.count_votes_as_contact(&campaign.granted, self.clock.now);
         }
         self.clock.redraw();
+        self.patience.reset();
         self.state = State::Leader(leader);
         self.append_noop();
     }

@@ -87,7 +87,10 @@ impl Floor {
             .rev()
             .take_while(|(index, _)| *index > raft.commit)
             .count();
-        if uncommitted > 1 {
+        // SM2: an operator's forced configuration may follow an uncommitted one. No leader has appended it.
+        let is_forced = raft.log.configuration().is_sole_voter(raft.options.id)
+            && raft.log.configuration_index() < leader.first_own;
+        if uncommitted > 1 && !is_forced {
             return Err("a leader has two uncommitted configurations".into());
         }
         if raft.log.configuration().voters.is_empty() {

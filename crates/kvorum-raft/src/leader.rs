@@ -7,7 +7,7 @@ use bytes::Bytes;
 use crate::interface::{Effect, RefuseReason};
 use crate::log::entry_bytes;
 use crate::message::MessageBody;
-use crate::progress::{Progress, Stream, Transfer};
+use crate::progress::Progress;
 use crate::raft::{Raft, State};
 use crate::reads::LeaderReads;
 use crate::transfer::Handover;
@@ -111,12 +111,7 @@ impl Leader {
         if let Some(transfer) = &mut self.transfer {
             transfer.deadline = 0;
         }
-        for peer in self.peers.values_mut() {
-            peer.contact = peer.contact.map(|_| 0);
-            if let Stream::Snapshot(Transfer::Sent(_, deadline)) = &mut peer.stream {
-                *deadline = 0;
-            }
-        }
+        self.peers.values_mut().for_each(Progress::forget_times);
     }
 }
 

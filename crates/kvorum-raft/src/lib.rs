@@ -11,6 +11,7 @@
 //! `replication` and `progress` (the leader's side), `follower`, `membership` and `configuration`, `reads`,
 //! `succession`, `transfer`, `snapshot`, `restart`, `log` and `blocks`, `writes` (the disk and what waits for it), `clock`, `invariants`.
 
+mod ack_time;
 mod blocks;
 mod clock;
 pub mod codec;
@@ -24,6 +25,7 @@ mod leader;
 mod log;
 mod membership;
 pub mod message;
+mod patience;
 mod progress;
 mod raft;
 mod reads;

@@ -5,14 +5,18 @@
 
 use std::collections::VecDeque;
 
+use crate::ack_time::AckTime;
 use crate::types::{Index, LogId, Micros};
+
+/// The most heartbeats for reads that a peer may leave unanswered before it gets no further ones (RD8).
+const READ_ROUNDS_MAX: usize = 32;
 
 /// How the stream to a peer stands.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Stream {
     /// One append at a time, until one is accepted.
     Probe {
-        /// An append is out, or the peer was reported unreachable; a heartbeat's answer ends the wait.
+        /// An append is out, or the peer was reported unreachable. Only appends without data follow (RP2).
         paused: bool,
     },
     /// Appends are pipelined within the window.
@@ -63,10 +67,15 @@ pub(crate) struct Progress {
     pub unreadable: Index,
     /// An append is due even without entries (RP2).
     pub poked: bool,
+    /// The earliest time of the next such append.
+    poke_from: Micros,
+    pub ack_time: AckTime,
     /// The commit index that the peer was told, as far as it has the entries (RP10).
     pub told_commit: Index,
     /// The newest read round that it confirmed.
     pub round: u64,
+    /// The rounds that it was sent for the sake of reads, and has not confirmed.
+    read_rounds: VecDeque<u64>,
     /// When it last answered something sent in this term.
     pub contact: Option<Micros>,
     /// Its boot nonce, once known.
@@ -95,8 +104,11 @@ impl Progress {
             fetch: None,
             unreadable: 0,
             poked: false,
+            poke_from: 0,
+            ack_time: AckTime::default(),
             told_commit: 0,
             round: 0,
+            read_rounds: VecDeque::new(),
             contact: None,
             boot: None,
             sent_up_to: 0,
@@ -123,6 +135,39 @@ impl Progress {
     /// Whether leadership may be handed to it (TR1).
     pub fn could_lead(&self, since: Micros) -> bool {
         self.is_active(since) && self.is_replicating() && !self.is_hindered
+    }
+
+    /// Makes an append due, unless that was done less than `pause` ago (RP2).
+    pub fn poke(&mut self, now: Micros, pause: Micros) {
+        if now >= self.poke_from {
+            self.poked = true;
+            self.poke_from = now + pause;
+        }
+    }
+
+    /// Records that the peer gets the heartbeat of a round for reads. Returns `false` if it is too far behind for that (RD8).
+    pub fn joins_read_round(&mut self, round: u64) -> bool {
+        let has_room = self.read_rounds.len() < READ_ROUNDS_MAX;
+        if has_room {
+            self.read_rounds.push_back(round);
+        }
+        has_room
+    }
+
+    /// Records a response to `round`, which also confirms the earlier rounds.
+    pub fn confirm_round(&mut self, round: u64) {
+        self.round = self.round.max(round);
+        while self.read_rounds.pop_front_if(|sent| *sent <= round).is_some() {}
+    }
+
+    /// Sets every remembered time to nothing.
+    pub fn forget_times(&mut self) {
+        self.contact = self.contact.map(|_| 0);
+        self.poke_from = 0;
+        self.ack_time = AckTime::default();
+        if let Stream::Snapshot(Transfer::Sent(_, deadline)) = &mut self.stream {
+            *deadline = 0;
+        }
     }
 
     /// Enters probe, in a new epoch.
@@ -170,6 +215,7 @@ impl Progress {
         self.window_bytes = 0;
         self.fetch = None;
         self.poked = false;
+        self.ack_time.cancel();
         // What was told beyond its log went with messages that it did not take.
         self.told_commit = self.told_commit.min(self.matched);
     }

@@ -14,6 +14,7 @@ use crate::invariants::Floor;
 use crate::leader::Leader;
 use crate::log::Log;
 use crate::message::{Message, MessageBody};
+use crate::patience::Patience;
 use crate::reads::ForwardedReads;
 use crate::snapshot::Installing;
 use crate::succession::Succession;
@@ -51,6 +52,7 @@ pub struct Raft {
     pub(crate) leader: MemberId,
     pub(crate) state: State,
     pub(crate) clock: Clock,
+    pub(crate) patience: Patience,
     pub(crate) writes: Writes,
     /// Number of the last campaign (EL3).
     pub(crate) campaign: u64,
@@ -180,6 +182,7 @@ impl Raft {
             leader: 0,
             state: State::Follower,
             clock,
+            patience: Patience::default(),
             campaign,
             epoch: 0,
             fetches: 0,
@@ -255,11 +258,10 @@ impl Raft {
             } => self.change_config(token, &changes, context),
             Input::TransferTo(target) => self.transfer_to(target),
             Input::Read { token } => self.read(token),
-            Input::Persisted(seq) => {
-                if let Err(why) = self.writes.complete(seq) {
-                    self.fail(why);
-                }
-            }
+            Input::Persisted(seq) => match self.writes.complete(seq) {
+                Ok(()) => self.start_election_timer(),
+                Err(why) => self.fail(why),
+            },
             Input::PersistFailed => self.fail("the disk failed".into()),
             Input::Applied(index) => self.on_applied(index),
             Input::Flushed(index) => self.on_flushed(index),
@@ -594,6 +596,11 @@ impl Raft {
         self.log.configuration_at(self.commit)
     }
 
+    /// The configuration as of the last applied entry.
+    pub fn applied_configuration(&self) -> &Configuration {
+        self.log.configuration_at(self.applied)
+    }
+
     /// This member's role.
     pub fn role(&self) -> Role {
         match self.state {
@@ -614,6 +621,7 @@ impl Raft {
     pub fn without_time(&self) -> Raft {
         let mut raft = self.clone();
         raft.clock = raft.clock.without_time();
+        raft.patience.reset();
         raft.writes.forget_times();
         raft.forwarded_reads.forget_times();
         if let Some(succession) = &mut raft.succession {

@@ -1,4 +1,4 @@
-//! Linearizable reads: read index, rounds, leases (thesis §6.4; RD1–RD7).
+//! Linearizable reads: read index, rounds, leases (thesis §6.4; RD1–RD8).
 //!
 //! The leader numbers rounds within its term; every heartbeat and append carries the newest, every answer
 //! returns it. A read takes the commit index at its arrival and waits for a round that starts later: a quorum
@@ -189,12 +189,12 @@ impl Raft {
                 return;
             }
             leader.reads.start_round(now, confirmed);
-            let configuration = self.log.configuration();
-            let voters: Vec<MemberId> = configuration
-                .voters
-                .union(&configuration.outgoing)
-                .copied()
-                .collect();
+            let round = leader.reads.round;
+            let mut voters = self.other_voters();
+            voters.retain(|id| {
+                self.peer_mut(*id)
+                    .is_some_and(|peer| peer.joins_read_round(round))
+            });
             self.send_heartbeats(&voters, 0);
         }
     }

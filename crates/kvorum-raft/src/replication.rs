@@ -25,7 +25,7 @@ impl Raft {
             return false;
         }
         let sends = match peer.stream {
-            Stream::Probe { paused } => !paused,
+            Stream::Probe { paused } => !paused || peer.poked,
             Stream::Replicate => peer.poked || peer.next <= self.log.last().index,
             Stream::Snapshot(ref transfer) => *transfer == Transfer::Wanted,
         };
@@ -41,6 +41,7 @@ impl Raft {
         }
         match peer.stream {
             Stream::Probe { paused: false } => self.feed_probe(id),
+            Stream::Probe { paused: true } if peer.poked => self.repeat_probe(id),
             Stream::Replicate => self.feed_window(id),
             _ => {}
         }
@@ -60,6 +61,20 @@ impl Raft {
         {
             peer.stream = Stream::Probe { paused: true };
         }
+    }
+
+    /// RP2: heartbeats overtake entries, so the first probe may still be on its way. One without data gets the same response.
+    fn repeat_probe(&mut self, id: MemberId) {
+        let Some(peer) = self.peer_mut(id) else { return };
+        peer.poked = false;
+        let next = peer.next;
+        // A leader's empty entry costs nothing, and shows a peer that has committed another one there (RS8).
+        let mut entries = self
+            .log
+            .read(next, next.min(self.log.last().index), usize::MAX)
+            .unwrap_or_default();
+        entries.retain(|entry| entry.data.is_empty());
+        self.send_append(id, entries);
     }
 
     /// As many appends as the window takes; an empty one if one is due and nothing else goes (RP2).
@@ -159,6 +174,10 @@ impl Raft {
         }
         peer.told_commit = peer.told_commit.max(self.commit.min(follows.index));
         peer.note_sent(follows.index);
+        // Without time, a measurement would only multiply the states of a model checker.
+        if !entries.is_empty() && self.clock.t_min > 0 {
+            peer.ack_time.start(follows.index, self.clock.now);
+        }
         let prev = LogId { term, index: prev };
         let body = MessageBody::Append {
             epoch: peer.epoch,
@@ -196,7 +215,7 @@ impl Raft {
         if let Some(peer) = leader.peers.get_mut(&id) {
             peer.contact = Some(now);
             if round <= newest {
-                peer.round = peer.round.max(round);
+                peer.confirm_round(round);
             }
         }
     }
@@ -217,6 +236,7 @@ impl Raft {
     }
 
     fn on_matched(&mut self, from: MemberId, epoch: u64, matched: Index) {
+        let now = self.clock.now;
         let (base, last) = (self.log.base().index, self.log.last().index);
         let fresh = self.epoch + 1;
         let Some(peer) = self.peer_mut(from) else { return };
@@ -235,6 +255,7 @@ impl Raft {
             return;
         }
         peer.acknowledge(matched);
+        peer.ack_time.stop(matched, now);
         let current = epoch == peer.epoch;
         match peer.stream {
             Stream::Probe { .. } if current => peer.replicate(),
@@ -283,6 +304,8 @@ impl Raft {
     ) {
         self.hear_peer(from, round);
         let (now, t_max) = (self.clock.now, self.clock.t_max());
+        // Reads cause heartbeats at any rate. Half an interval lets the response to each periodic one count, despite jitter.
+        let pause = self.options.heartbeat_interval / 2;
         let (base, last) = (self.log.base().index, self.log.last().index);
         let fresh = self.epoch + 1;
         let Some(peer) = self.peer_mut(from) else { return };
@@ -310,11 +333,8 @@ impl Raft {
         } else if restarted {
             peer.probe(fresh, next, false);
             self.epoch = fresh;
-        } else if epoch == peer.epoch {
-            match &mut peer.stream {
-                Stream::Probe { paused } => *paused = false,
-                _ => peer.poked = peer.matched < last,
-            }
+        } else if epoch == peer.epoch && (peer.matched < last || peer.stream != Stream::Replicate) {
+            peer.poke(now, pause);
         }
         self.repeat_timeout_now(from);
     }

@@ -1,9 +1,12 @@
-//! Handing leadership over (thesis §3.10; TR1–TR3, MB6, FL3).
+//! Handing leadership over (thesis §3.10; TR1–TR4, MB6, FL3).
 
 use crate::interface::RefuseReason;
 use crate::message::MessageBody;
 use crate::raft::Raft;
 use crate::types::{LogId, MemberId, Micros};
+
+/// A handover costs about so many syncs in a row: one to catch up, two for the vote on each side, and one for the first entry.
+const HANDOVER_SYNCS: u64 = 6;
 
 /// A transfer under way. Proposals are refused while it lasts.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -68,7 +71,12 @@ impl Raft {
     }
 
     fn start_transfer(&mut self, target: MemberId, leaves: bool) {
-        let deadline = self.clock.now + self.clock.t_max();
+        // TR3: the target may have to finish one write before it can begin that of the last entries.
+        let t_min = self.clock.t_min;
+        let ack_time = self
+            .peer_mut(target)
+            .map_or(0, |peer| peer.ack_time.measured(t_min));
+        let deadline = self.clock.now + self.clock.t_max() + 2 * ack_time;
         if let Some(leader) = self.as_leader_mut() {
             leader.transfer = Some(Handover {
                 target,
@@ -184,21 +192,21 @@ impl Raft {
     pub(crate) fn hand_over_if_disk_fails(&mut self) {
         let Some(leader) = self.as_leader() else { return };
         let oldest = self.writes.oldest_open();
-        let stalls = oldest.is_some_and(|since| self.clock.now - since > self.clock.t_max());
-        if !(stalls || self.is_hindered()) || leader.transfer.is_some() {
+        let overdue = oldest.map_or(0, |since| {
+            (self.clock.now - since).saturating_sub(self.clock.t_max())
+        });
+        if (overdue == 0 && !self.is_hindered()) || leader.transfer.is_some() {
             return;
         }
-        let (me, t_max) = (self.options.id, self.clock.t_max());
-        let others = self
-            .log
-            .configuration()
-            .has_quorum(|id| id != me && leader.is_live(self, id, t_max));
         // Only the answer to a heartbeat says whether the target is full or damaged, too. Without that answer, members
         // that are all full would pass leadership around without a pause.
         let has_answered = |id: &MemberId| leader.peers.get(id).is_some_and(|peer| peer.boot.is_some());
-        let is_fit = |id: &MemberId| match self.is_damaged {
-            true => has_answered(id),
-            false => others && (stalls || has_answered(id)),
+        let is_fit = |id: &MemberId| match self.write_time_under(*id) {
+            _ if self.is_damaged => has_answered(id),
+            None => false,
+            Some(_) if self.is_hindered() && has_answered(id) => true,
+            // TR4: if all disks are slow, the own write ends sooner than a handover would.
+            Some(write_time) => overdue > HANDOVER_SYNCS * write_time,
         };
         if let Some(target) = self.best_successor().filter(is_fit) {
             self.start_transfer(target, false);

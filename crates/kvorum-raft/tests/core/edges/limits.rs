@@ -88,6 +88,14 @@ fn fl3_a_leader_whose_disk_stalls_hands_over() {
     );
     one.propose(1, 1);
     one.matched(3);
+    // TR4: a quorum without the leader must have the entry.
+    let acknowledgement = MessageBody::AppendReply {
+        epoch: 2,
+        round: 0,
+        prev: 2,
+        result: AppendResult::Matched(3),
+    };
+    one.from(3, 2, acknowledgement);
     beat(&mut one, 1900);
     assert_eq!(one.raft.status().transfer, None);
     beat(&mut one, 200);

@@ -3,6 +3,8 @@
 mod faults;
 mod limits;
 mod one;
+mod repetition;
+mod slow_disks;
 mod starting;
 mod succession;
 mod time;

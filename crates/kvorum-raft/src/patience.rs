@@ -1,0 +1,110 @@
+//! How long a member lets an election run before it starts another one (EL18–EL20).
+//!
+//! An election needs two writes in a row: the candidate's vote, and then those of its voters. On slow disks, that takes longer
+//! than an election timeout, and each new term would discard the votes of the one before it.
+//!
+//! These rules only postpone campaigns, so safety does not depend on them. T_min, on which leases rely, never changes.
+
+use std::collections::BTreeSet;
+
+use crate::raft::Raft;
+use crate::types::{MemberId, Micros, Seq, Term};
+
+/// The most election timeouts that one election may last.
+const TIMEOUTS_MAX: u64 = 8;
+
+/// A member's record of the elections since it last had a leader.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Patience {
+    /// The term of the newest election in which this member took part, or 0.
+    term: Term,
+    /// How many earlier elections have failed although a quorum was reachable.
+    failures: u32,
+    /// The members whose messages have arrived since the last of those failures.
+    reachable: BTreeSet<MemberId>,
+    /// The write of the own term and vote, until it is durable.
+    write: Option<VoteWrite>,
+    /// How often the election timeout may still pass without a new campaign.
+    extensions: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+struct VoteWrite {
+    seq: Seq,
+    issued_at: Micros,
+}
+
+impl Patience {
+    /// Whether the own term or vote is still on its way to the disk.
+    pub fn is_writing(&self) -> bool {
+        self.write.is_some()
+    }
+
+    /// Records a message of `peer`.
+    pub fn note_contact(&mut self, peer: MemberId) {
+        if self.term != 0 {
+            self.reachable.insert(peer);
+        }
+    }
+
+    /// Forgets the elections, because there is a leader.
+    pub fn reset(&mut self) {
+        if self.term != 0 {
+            *self = Patience::default();
+        }
+    }
+}
+
+impl Raft {
+    /// Begins to wait for the election of the current term. This step's write contains that term.
+    pub(crate) fn await_election(&mut self) {
+        // A model checker runs without time, and may start a campaign at any moment.
+        if self.clock.t_min == 0 {
+            return;
+        }
+        let term = self.hard_state.term;
+        let follows_failure = self.patience.term != 0 && self.patience.term < term;
+        if follows_failure && self.reaches_quorum() {
+            self.patience.failures = self.patience.failures.saturating_add(1);
+            self.patience.reachable.clear();
+        }
+        self.patience.term = term;
+        self.patience.write = Some(VoteWrite {
+            seq: self.writes.issued() + 1,
+            issued_at: self.clock.now,
+        });
+    }
+
+    /// EL19: more time helps only if there are enough voters. With pre-votes, each new term proves that there are.
+    fn reaches_quorum(&self) -> bool {
+        let is_reachable = |id| id == self.options.id || self.patience.reachable.contains(&id);
+        self.options.pre_vote || self.log.configuration().has_quorum(is_reachable)
+    }
+
+    /// EL18: the election's time begins when the own vote is durable. Called after each completed write.
+    pub(crate) fn start_election_timer(&mut self) {
+        let done = self.writes.done();
+        let Some(write) = self.patience.write.take_if(|write| write.seq <= done) else {
+            return;
+        };
+        // The other disks are probably as slow as this one, and may have to finish another write first.
+        let for_disks = (2 * (self.clock.now - write.issued_at)).div_ceil(self.clock.t_min);
+        let for_failures = 2u64.saturating_pow(self.patience.failures);
+        self.patience.extensions = for_disks.max(for_failures).min(TIMEOUTS_MAX) - 1;
+        self.clock.restart_timeout();
+    }
+
+    /// Gives the running election one more timeout, and returns `false` if it has had its time.
+    pub(crate) fn extend_election(&mut self) -> bool {
+        if !self.patience.is_writing() {
+            if self.patience.extensions == 0 {
+                return false;
+            }
+            self.patience.extensions -= 1;
+            self.repeat_vote_requests();
+        }
+        // The timeout is not drawn again, so that the members' next campaigns lie further apart in a longer election.
+        self.clock.restart_timeout();
+        true
+    }
+}
