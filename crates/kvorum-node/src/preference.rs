@@ -72,6 +72,17 @@ impl Node {
         }
     }
 
+    /// The best of the voters that could lead at once and meet a condition.
+    pub(crate) fn successor_if(&self, is_fit: impl Fn(MemberId) -> bool) -> Option<MemberId> {
+        let mut peers = self.raft.peers();
+        peers.retain(|peer| self.raft.check_transfer(peer.id).is_ok() && is_fit(peer.id));
+        let healthy = self.successors();
+        let best = peers
+            .iter()
+            .max_by_key(|peer| (healthy.contains(&peer.id), self.rank(peer.id), peer.matched));
+        best.map(|peer| peer.id)
+    }
+
     /// Hands over to a voter of a higher rank that has been healthy for long enough. Called at each sweep.
     pub(crate) fn follow_preference(&mut self, context: &mut Context<'_>) {
         let before = std::mem::take(&mut self.preference.candidates);

@@ -7,13 +7,13 @@
 //!
 //! All lags are measured at the sweep, so a write pays nothing for them.
 
-use kvorum_raft::{Index, Micros};
+use kvorum_raft::{Index, MemberId, Micros};
 
 use crate::node::{Context, Node, SWEEP_INTERVAL};
 
 /// A member that is this far behind sheds its clients, or hands over. About half of the default request timeout.
 const BEHIND_MAX: Micros = 3_000_000;
-/// A leader's disk is slow while it is this far behind the disks of a majority.
+/// A leader's disk is slow while it is at least this far behind the disks of a majority.
 const DISK_LAG_MAX: Micros = 100_000;
 /// A leader hands over after its disk has been slow for this long.
 const SLOW_DISK_PATIENCE: Micros = 3_000_000;
@@ -111,19 +111,43 @@ impl Node {
         }
         slowness.commit.measure(now, commit, self.raft.last().index);
         slowness.disk.measure(now, self.raft.persisted(), commit);
-        slowness.slow_disk_for = match slowness.disk.get() >= DISK_LAG_MAX {
-            true => slowness.slow_disk_for + SWEEP_INTERVAL,
-            false => slowness.slow_disk_for.saturating_sub(SWEEP_INTERVAL / 4),
+
+        let with_faster_disk = self.successor_with_faster_disk();
+        let slow_for = self.slowness.slow_disk_for;
+        self.slowness.slow_disk_for = match with_faster_disk {
+            Some(_) => slow_for + SWEEP_INTERVAL,
+            None => slow_for.saturating_sub(SWEEP_INTERVAL / 4),
         };
-        let is_slow = slowness.slow_disk_for >= SLOW_DISK_PATIENCE
-            || (slowness.apply.get() > BEHIND_MAX && self.majority_has_applied_more());
         // A transfer that fails holds writes for a while, so the next one waits.
-        let is_due = now >= self.slowness.hand_over_from;
-        if is_slow && is_due && !self.is_transferring() && self.raft.check_transfer(0).is_ok() {
+        if now < self.slowness.hand_over_from || self.is_transferring() {
+            return;
+        }
+        let successor = with_faster_disk
+            .filter(|_| self.slowness.slow_disk_for >= SLOW_DISK_PATIENCE)
+            .or_else(|| self.successor_with_faster_applier());
+        if let Some(successor) = successor {
             self.slowness.hand_over_from = now + HANDOVER_PAUSE;
             self.slowness.handovers += 1;
-            self.step_raft(context, kvorum_raft::Input::TransferTo(self.successor()));
+            self.step_raft(context, kvorum_raft::Input::TransferTo(successor));
         }
+    }
+
+    /// TR4. An entry waits for one or two syncs on any disk, so even an equal disk is often a whole write behind.
+    fn successor_with_faster_disk(&self) -> Option<MemberId> {
+        let lag = self.slowness.disk.get();
+        if lag < DISK_LAG_MAX {
+            return None;
+        }
+        self.successor_if(|id| self.raft.write_time_under(id).is_some_and(|time| lag >= 2 * time))
+    }
+
+    fn successor_with_faster_applier(&self) -> Option<MemberId> {
+        // Entries that are not durable here wait for the disk, and not for the applier.
+        let lag = self.slowness.apply.get().saturating_sub(self.slowness.disk.get());
+        if lag <= BEHIND_MAX || !self.majority_has_applied_more() {
+            return None;
+        }
+        self.successor_if(|id| lag >= 2 * self.pacing.lag_of(id, self.now))
     }
 }
 
