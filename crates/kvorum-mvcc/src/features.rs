@@ -82,6 +82,9 @@ pub(crate) const SITES_HAVE_OWN_IDS: u32 = 8;
 /// From this level on, versions record their [author](crate::Author). Earlier versions of kvorum take such records for damaged.
 pub(crate) const AUTHORS: u32 = 8;
 
+/// From this level on, a member that forces a new cluster can cancel its own unfinished removal.
+pub(crate) const REMOVAL_CANCELED: u32 = 10;
+
 /// The highest feature level that a command asks for, if any.
 pub(crate) fn asked_level(command: &Command) -> Option<u32> {
     match command {

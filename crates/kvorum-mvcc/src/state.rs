@@ -394,8 +394,17 @@ impl ClusterState {
         self.members.insert(member.id, member.clone());
     }
 
+    /// Whether `AddMember` cancels the removal of that member.
+    pub fn can_cancel_removal(&self) -> bool {
+        self.has(crate::features::REMOVAL_CANCELED)
+    }
+
     /// A member joins: its ID is not given out again.
     pub(crate) fn add_member(&mut self, member: &MemberRecord, writes: &mut Vec<Write>) {
+        // No leader adds a removed ID. Only a survivor that forces a new cluster does, and it then publishes its record again.
+        if self.can_cancel_removal() && self.removed.remove(&member.id) {
+            return writes.push((id_key(REMOVED, member.id), None));
+        }
         self.put_member(member, writes);
         if member.id >= self.next_member && member.id < COUNTED_IDS {
             self.next_member = member.id + 1;

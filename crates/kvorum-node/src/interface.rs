@@ -399,7 +399,7 @@ pub enum Effect {
         /// Cluster time in ms.
         time_ms: u64,
     },
-    /// The members or their addresses changed.
+    /// The members or their addresses changed. See [`Node::cluster_with_leaving`](crate::Node::cluster_with_leaving).
     ClusterChanged(Arc<ClusterState>),
     /// A peer no longer has what it acknowledged; it is fed anew.
     PeerLostData(MemberId),

@@ -1,17 +1,17 @@
 //! Membership as an administrator sees it: changes, transfers, who a member says it is, and the promotion of
 //! a replacement once it is in sync.
 
-use std::sync::Arc;
-
 use kvorum_model::limits::KEY_BYTES_MAX;
 use kvorum_model::{Command, Content, LogEntry, MemberRecord, Origin, Setting};
-use kvorum_raft::{Index, MemberChange, MemberId, Micros, RefuseReason, Token};
+use kvorum_raft::{Index, MemberChange, MemberId, Micros, Raft, RefuseReason, Token};
 use rustc_hash::FxHashMap;
 
+use self::leaving::Leaving;
 use crate::interface::{AdminError, AdminReply, AdminRequest, Effect};
 use crate::node::{Context, Node};
 
 mod checks;
+mod leaving;
 mod tokens;
 
 #[derive(Debug)]
@@ -32,11 +32,22 @@ enum Registration {
 }
 
 /// Changes under way.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Membership {
     pending: FxHashMap<Token, Pending>,
     /// This member was removed, and has still to apply what it knows to be committed.
     pub(crate) ends: bool,
+    leaving: Leaving,
+}
+
+impl Membership {
+    pub(crate) fn new(raft: &Raft) -> Membership {
+        Membership {
+            pending: FxHashMap::default(),
+            ends: false,
+            leaving: Leaving::new(raft),
+        }
+    }
 }
 
 impl Node {
@@ -320,8 +331,11 @@ impl Node {
         }
     }
 
-    /// Changes at or below the applied index are done.
+    /// Changes at or below the applied index are done. The removal of a voter also needs its final configuration (MB13).
     pub(crate) fn settle_changes(&mut self, context: &mut Context<'_>) {
+        if !self.membership.leaving.is_empty() {
+            return;
+        }
         let applied = self.applied;
         let mut done: Vec<Pending> = self
             .membership
@@ -382,9 +396,9 @@ impl Node {
     /// feature level and with this member's settings.
     pub(crate) fn introduce(&mut self, context: &mut Context<'_>) {
         if self.cluster.uuid == 0 {
-            // A leader that still replays its log may only not have applied the name yet.
-            if self.is_current_leader() && self.initialised_in_term != self.raft.term() {
-                self.initialised_in_term = self.raft.term();
+            // A leader that still replays its log may only not have applied the name yet. An overloaded one refuses its own
+            // commands, and must propose them again.
+            if self.is_current_leader() && !self.writes.has_internal() {
                 self.propose_internal(context, self.founding_commands());
             }
             return;
@@ -520,15 +534,5 @@ impl Node {
         {
             self.propose_internal(context, vec![Command::Compact(revision)]);
         }
-    }
-
-    /// The state machine's members or settings changed.
-    pub(crate) fn cluster_changed(
-        &mut self,
-        context: &mut Context<'_>,
-        cluster: Arc<kvorum_mvcc::ClusterState>,
-    ) {
-        self.cluster = cluster.clone();
-        context.out.push(Effect::ClusterChanged(cluster));
     }
 }

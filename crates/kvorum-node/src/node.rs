@@ -109,7 +109,6 @@ pub struct Node {
     /// What was applied when it last changed, or when nothing was left to apply, and when that was.
     progress: (Index, Micros),
     pub(crate) leader_changes: u64,
-    pub(crate) initialised_in_term: u64,
     /// The last log write that was issued, and the last one that is durable.
     issued: Seq,
     persisted: Seq,
@@ -162,6 +161,7 @@ impl Node {
         );
         let introduced = options.keeps_addresses;
         let catch_up = CatchUp::new(&raft);
+        let membership = Membership::new(&raft);
         // Whatever the runtime says: entries are applied by this version's state machine.
         options.record.feature_level = kvorum_mvcc::FEATURE_LEVEL;
         Node {
@@ -181,7 +181,7 @@ impl Node {
             damage: Damage::default(),
             reads: Reads::default(),
             leases,
-            membership: Membership::default(),
+            membership,
             upgrading: Upgrading::default(),
             preference: Preference::default(),
             wanted: None,
@@ -195,7 +195,6 @@ impl Node {
             space_exhausted: false,
             progress: (0, now),
             leader_changes: 0,
-            initialised_in_term: 0,
             issued: 0,
             log_waits_since: 0,
             persisted: 0,
@@ -437,9 +436,7 @@ impl Node {
             self.flushed = report.flushed;
             self.step_raft(context, kvorum_raft::Input::Flushed(self.flushed));
         }
-        if let Some(cluster) = report.cluster {
-            self.cluster_changed(context, cluster);
-        }
+        self.follow_cluster(context, report.cluster);
         self.settle_writes(context);
         self.settle_forwards(context);
         self.settle_reads(context);

@@ -4,8 +4,8 @@
 //! ahead of its log is legal only right after an install whose log reset a crash prevented: then the store
 //! carries an install record, and the log is reset to it here.
 
-use kvorum_model::{Command, LogEntry, Origin};
-use kvorum_mvcc::{StateMachine, Store};
+use kvorum_model::{Command, LogEntry, MemberRecord, Origin};
+use kvorum_mvcc::{ClusterState, StateMachine, Store};
 use kvorum_raft::{
     ConfigEntry, Configuration, Entry, EntryKind, Index, LogId, Micros, Raft, Restored, SnapshotMeta, Term,
     founders_entry,
@@ -81,6 +81,13 @@ pub fn sole_voter_write_at(raft: &Raft, unix_ms: u64) -> Write {
     let others = || old.members().into_iter().filter(move |other| *other != id);
     let mut configuration = Configuration::of_voters([id]);
     configuration.removed = old.removed.iter().copied().chain(others()).collect();
+    // The log may contain the first step of this member's own removal, which is now committed with the rest.
+    let readmission = is_being_removed(raft).then(|| {
+        Command::AddMember(MemberRecord {
+            id,
+            ..MemberRecord::default()
+        })
+    });
     let removal = LogEntry {
         time_ms: 0,
         origin: Origin {
@@ -93,6 +100,7 @@ pub fn sole_voter_write_at(raft: &Raft, unix_ms: u64) -> Write {
         content: Command::Batch(
             others()
                 .map(Command::RemoveMember)
+                .chain(readmission)
                 .chain([record_forcing(id, index)])
                 .collect(),
         )
@@ -114,6 +122,16 @@ pub fn sole_voter_write_at(raft: &Raft, unix_ms: u64) -> Write {
         entries: vec![entry_to_log(&entry)],
         ..Write::default()
     }
+}
+
+/// Whether this member's removal has gone too far for [`sole_voter_write_at`]. `cluster` is the state at its commit index.
+pub fn is_removal_final(raft: &Raft, cluster: &ClusterState) -> bool {
+    raft.latest_configuration().removed.contains(&raft.id())
+        || (is_being_removed(raft) && !cluster.can_cancel_removal())
+}
+
+fn is_being_removed(raft: &Raft) -> bool {
+    raft.latest_configuration().leaving().any(|id| id == raft.id())
 }
 
 /// The base of a log that begins after the last entry of this store, for [`kvorum_wal::salvage`].

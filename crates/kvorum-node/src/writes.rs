@@ -95,6 +95,17 @@ impl Writes {
         });
     }
 
+    /// Whether a proposal of this member's own waits for the log, or is in it and not yet applied.
+    pub(crate) fn has_internal(&self) -> bool {
+        let gathered = self.gathered.iter().flat_map(|gathered| match gathered {
+            Gathered::Local(proposals) => proposals.as_slice(),
+            Gathered::Peer { .. } => &[],
+        });
+        let in_log = self.in_log.iter().flat_map(|batch| &batch.proposals);
+        let mut proposals = self.held.iter().chain(gathered).chain(in_log);
+        proposals.any(|proposal| proposal.seq & Node::INTERNAL != 0)
+    }
+
     /// Whether a forward of `from` with at most this number waits for the log.
     pub(crate) fn has_gathered(&self, from: MemberId, up_to: Token) -> bool {
         self.gathered.iter().any(|gathered| match gathered {
@@ -226,7 +237,6 @@ impl Node {
     /// This member does not lead any more: what gathered goes where it can be written. Its own proposals end here:
     /// what it decided as the leader, later ones have not to follow, and what is still to be done is proposed again.
     fn scatter(&mut self, context: &mut Context<'_>) {
-        self.initialised_in_term = 0;
         for gathered in std::mem::take(&mut self.writes.gathered) {
             match gathered {
                 Gathered::Local(mut proposals) => {

@@ -180,7 +180,8 @@ async fn is_removal_done(core: &Core, request: &AdminRequest, deadline: Instant)
         return false;
     };
     let deadline = deadline.min(Instant::now() + LEADER_TIMEOUT);
-    core.handle.read_barrier(deadline).await.is_ok() && core.handle.state().cluster().removed.contains(id)
+    // The member's record goes one entry before its vote does, so only the configuration can tell.
+    core.handle.read_barrier(deadline).await.is_ok() && core.membership().0.removed.contains(id)
 }
 
 fn is_not_leader(status: &Status) -> bool {

@@ -1,9 +1,10 @@
 //! Three replicas that wake only when they ask for it, with an election timeout of ten seconds.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use kvorum_model::{Command, LogEntry, Origin};
-use kvorum_mvcc::MemStore;
+use kvorum_mvcc::{ClusterState, MemStore};
 use kvorum_node::{
     AdminRequest, ApplyDriver, Effect, Input, LeaseAsk, LeaseCall, Node, PeerMessage, Proposal, ReadFailure,
     ReadRequest, WriteFailure,
@@ -24,6 +25,10 @@ pub struct Member {
     /// The reports that have not woken the replica.
     mailbox: Vec<Input>,
     pub timer_wakes: u64,
+    /// How long each write of the log takes.
+    pub write_time: Micros,
+    /// What the replica has last told its peer connections.
+    pub announced: Arc<ClusterState>,
 }
 
 impl Member {
@@ -35,6 +40,8 @@ impl Member {
             unapplied: VecDeque::new(),
             mailbox: Vec::new(),
             timer_wakes: 0,
+            write_time: 0,
+            announced: Arc::default(),
         }
     }
 }
@@ -53,7 +60,8 @@ pub struct Cluster {
     pub latency: Micros,
     /// Selects the messages that never arrive.
     pub loses: fn(&PeerMessage) -> bool,
-    in_flight: VecDeque<(Micros, PeerMessage)>,
+    /// Messages and completed writes with their times and members, earliest first.
+    in_flight: VecDeque<(Micros, usize, Input)>,
 }
 
 impl Cluster {
@@ -64,7 +72,14 @@ impl Cluster {
     }
 
     pub fn with_latency(latency: Micros) -> Cluster {
-        let mut cluster = Cluster {
+        let mut cluster = Cluster::starting(latency);
+        cluster.pass(90 * SECOND);
+        cluster
+    }
+
+    /// A cluster before its first election.
+    pub fn starting(latency: Micros) -> Cluster {
+        Cluster {
             members: [1, 2, 3].map(Member::new),
             now: 0,
             next_id: 0,
@@ -74,9 +89,7 @@ impl Cluster {
             latency,
             loses: |_| false,
             in_flight: VecDeque::new(),
-        };
-        cluster.pass(90 * SECOND);
-        cluster
+        }
     }
 
     pub fn leader(&self) -> usize {
@@ -86,7 +99,7 @@ impl Cluster {
             .unwrap()
     }
 
-    /// Disks are instant. The appliers wait for [`Cluster::apply`].
+    /// The appliers wait for [`Cluster::apply`].
     pub fn step(&mut self, at: usize, input: Input) {
         let mut inputs = VecDeque::from([(at, input)]);
         while let Some((at, input)) = inputs.pop_front() {
@@ -96,15 +109,25 @@ impl Cluster {
                 member.node.step(self.now, input, &mut effects);
             }
             for effect in effects {
+                let mut delay = |time: Micros, at: usize, input: Input| {
+                    let place = self
+                        .in_flight
+                        .partition_point(|(due, ..)| *due <= self.now + time);
+                    self.in_flight.insert(place, (self.now + time, at, input));
+                };
                 match effect {
+                    Effect::Persist(persist) if member.write_time > 0 => {
+                        delay(member.write_time, at, Input::Persisted(persist.seq));
+                    }
                     Effect::Persist(persist) => inputs.push_back((at, Input::Persisted(persist.seq))),
                     Effect::Send(message) if (self.loses)(&message) => {}
                     Effect::Send(message) if self.latency > 0 => {
-                        self.in_flight.push_back((self.now + self.latency, message));
+                        delay(self.latency, message.to as usize - 1, Input::Peer(message));
                     }
                     Effect::Send(message) => {
                         inputs.push_back((message.to as usize - 1, Input::Peer(message)))
                     }
+                    Effect::ClusterChanged(cluster) => member.announced = cluster,
                     Effect::Apply(entries) => member.unapplied.push_back(entries),
                     Effect::ReadsReady(_) | Effect::AdminDone { result: Ok(_), .. } => self.answers += 1,
                     Effect::ReadsFailed {
@@ -150,12 +173,12 @@ impl Cluster {
             self.apply();
             let deadlines = self.members.iter().map(|member| member.node.next_deadline());
             let (deadline, at) = deadlines.zip(0..).min().unwrap();
-            if let Some((arrival, message)) = self
+            if let Some((arrival, to, input)) = self
                 .in_flight
-                .pop_front_if(|(arrival, _)| *arrival <= deadline.min(end))
+                .pop_front_if(|(arrival, ..)| *arrival <= deadline.min(end))
             {
                 self.now = self.now.max(arrival);
-                self.step(message.to as usize - 1, Input::Peer(message));
+                self.step(to, input);
                 continue;
             }
             self.now = deadline.clamp(self.now + 1, end);

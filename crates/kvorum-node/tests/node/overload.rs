@@ -46,3 +46,20 @@ fn overloaded_leader_refuses_a_full_batch_while_the_wall_clock_is_due() {
     assert_eq!(cluster.overloaded, WRITES_PER_BATCH);
     assert_eq!(last_index(&cluster), before + 1 + WRITES_PER_BATCH as u64);
 }
+
+#[test]
+fn leader_proposes_the_name_of_the_cluster_again_after_an_overload() {
+    let mut cluster = Cluster::starting(SECOND);
+    while !cluster.members.iter().any(|member| member.node.is_leader()) {
+        assert!(cluster.now < 90 * SECOND);
+        cluster.pass(SECOND / 2);
+    }
+    for value_bytes in [60_000, 2000, 0] {
+        (0..50).for_each(|_| cluster.propose_together(cluster.leader(), &put(value_bytes), 1));
+    }
+    assert!(cluster.overloaded > 0);
+    cluster.pass(30 * SECOND);
+    for member in &cluster.members {
+        assert_ne!(member.node.status().cluster.uuid, 0);
+    }
+}

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use kvorum_api::activity::now_ms;
 use kvorum_model::MemberRecord;
 use kvorum_node::discovery::Content;
-use kvorum_node::recovery::sole_voter_write_at;
+use kvorum_node::recovery::{is_removal_final, sole_voter_write_at};
 use kvorum_options::MemberOptions;
 use kvorum_raft::Configuration;
 use kvorum_wal::Write;
@@ -107,12 +107,22 @@ fn force(options: &MemberOptions, context: &mut StartContext<'_>) -> Result<Opti
         return Ok(None);
     }
     let has_state = Content::of(&replica.node.status()).has_state;
-    if damage.is_some() || !has_state || !configuration.contains(identity.member) {
+    let was_added =
+        configuration.contains(identity.member) || configuration.removed.contains(&identity.member);
+    if damage.is_some() || !has_state || !was_added {
         return Ok(Some(
             "this member has no usable copy of the cluster's data".to_owned(),
         ));
     }
     apply_log(&mut replica, commit).map_err(StartError::Other)?;
+    if is_removal_final(replica.node.raft(), &replica.apply.machine().cluster()) {
+        return Ok(Some(format!(
+            "this member's log contains its own removal; force another member, or stop this one and run \
+             `kvorum restore {} --data-dir NEW-DIRECTORY --name {}`",
+            directory.path.display(),
+            identity.name
+        )));
+    }
     let members: Vec<MemberRecord> = replica
         .apply
         .machine()

@@ -329,7 +329,7 @@ impl Network {
             own_hello(identity, *boot, record),
             initial_members(options, identity),
         );
-        let cluster = apply.machine().cluster();
+        let cluster = recovered.replica.node.cluster_with_leaving();
         let history = OwnHistory::new(
             apply.machine().reader(),
             handle.status().commit,

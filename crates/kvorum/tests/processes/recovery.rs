@@ -250,3 +250,66 @@ async fn force_new_cluster_acts_once_and_only_without_a_working_cluster() {
     })
     .await;
 }
+
+/// The leader of two members loses its peer, appends the removal of one of them, and is then forced.
+async fn force_after_unfinished_removal(removes_itself: bool) {
+    let mut cluster = planned(2).await;
+    // The leader must not notice the loss before the request arrives.
+    for at in 0..2 {
+        let flags = flags(&cluster, at, &[("election-timeout", "3000")]);
+        let command = command(cluster.dir.path(), Words::Variables, &flags);
+        cluster.members[at].start_as(command);
+    }
+    let leader = cluster.leader().await;
+    cluster.wait_for_setup().await;
+    cluster.members[leader].client().put("before", "1").await.unwrap();
+    let victim = &cluster.members[if removes_itself { leader } else { 1 - leader }];
+    let list = victim.client().etcd_member_list(true).await.unwrap();
+    let id = format!("{:x}", list.header.unwrap().member_id);
+    cluster.members[1 - leader].kill().await;
+    let endpoint = cluster.members[leader].client.clone();
+    let remove = [
+        "etcdctl",
+        "member",
+        "remove",
+        &id,
+        "--command-timeout=20s",
+        "--endpoints",
+        &endpoint,
+    ];
+    try_run(&remove).await.failed(1, &["timed out"]);
+
+    for more in [&[("force-new-cluster", "true")][..], &[]] {
+        cluster.members[leader].kill().await;
+        let flags = flags(
+            &cluster,
+            leader,
+            &[&[("election-timeout", "3000")], more].concat(),
+        );
+        let command = command(cluster.dir.path(), Words::Variables, &flags);
+        let survivor = &mut cluster.members[leader];
+        survivor.start_as(command);
+        eventually(
+            "the survivor is the only member, with its name",
+            PATIENCE,
+            async || {
+                let members = survivor.client().etcd_member_list(true).await.ok()?.members;
+                matches!(&members[..], [only] if only.name == survivor.name && !only.peer_ur_ls.is_empty())
+                    .then_some(())
+            },
+        )
+        .await;
+        assert!(survivor.client().get("before").await.unwrap().is_some());
+        survivor.client().put("after", "1").await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn force_new_cluster_works_after_an_unfinished_removal() {
+    force_after_unfinished_removal(false).await;
+}
+
+#[tokio::test]
+async fn force_new_cluster_cancels_the_unfinished_removal_of_the_survivor() {
+    force_after_unfinished_removal(true).await;
+}

@@ -1,0 +1,40 @@
+//! The time between the two configurations that remove a voter (MB13).
+
+use kvorum_node::{AdminRequest, PeerBody, PeerMessage};
+use kvorum_raft::{ConfigEntry, Entry, EntryKind, MessageBody};
+
+use crate::cluster::{Cluster, SECOND};
+
+fn carries_final_configuration(message: &PeerMessage) -> bool {
+    let is_final = |entry: &Entry| {
+        entry.kind == EntryKind::Config && !ConfigEntry::decode(&entry.data).unwrap().configuration.is_joint()
+    };
+    let PeerBody::Raft(raft) = &message.body else {
+        return false;
+    };
+    matches!(&raft.body, MessageBody::Append { entries, .. } if entries.iter().any(is_final))
+}
+
+#[test]
+fn voter_counts_as_removed_only_after_the_final_configuration() {
+    // The leader is removed, and then a follower.
+    for offset in [0, 1] {
+        let mut cluster = Cluster::new();
+        let id = cluster.members[(cluster.leader() + offset) % 3].node.id();
+        let survivor = (cluster.leader() + 2) % 3;
+        cluster.latency = SECOND / 10;
+        cluster.loses = carries_final_configuration;
+        cluster.administer(AdminRequest::Remove(id));
+        cluster.pass(5 * SECOND);
+        let member = &cluster.members[survivor];
+        assert!(member.node.status().cluster.removed.contains(&id));
+        assert!(member.announced.members.contains_key(&id) && !member.announced.removed.contains(&id));
+        assert_eq!(cluster.answers, 0);
+
+        cluster.loses = |_| false;
+        cluster.pass(5 * SECOND);
+        let member = &cluster.members[survivor];
+        assert!(!member.announced.members.contains_key(&id) && member.announced.removed.contains(&id));
+        assert_eq!(cluster.answers, 1);
+    }
+}
