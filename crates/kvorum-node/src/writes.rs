@@ -161,7 +161,9 @@ impl Node {
             if !self.raft.is_leader() || self.is_transferring() {
                 return self.scatter(context);
             }
-            if self.deletions.is_measuring() {
+            // MB13: a removal ends with a second entry, which must not queue behind new writes on a narrow link.
+            let is_removing = self.raft.latest_configuration().leaving().next().is_some();
+            if is_removing || self.deletions.is_measuring() {
                 return;
             }
             let time_ms = self.clock.time_ms(context.now);

@@ -38,3 +38,17 @@ fn voter_counts_as_removed_only_after_the_final_configuration() {
         assert_eq!(cluster.answers, 1);
     }
 }
+
+#[test]
+fn writes_during_a_removal_follow_its_final_configuration() {
+    let mut cluster = Cluster::new();
+    let leader = cluster.leader();
+    cluster.latency = SECOND;
+    cluster.administer(AdminRequest::Remove(cluster.members[(leader + 1) % 3].node.id()));
+    let joint = cluster.members[leader].node.raft().configuration_index();
+    cluster.write(leader);
+    cluster.pass(5 * SECOND);
+    let raft = cluster.members[leader].node.raft();
+    assert_eq!(raft.configuration_index(), joint + 1);
+    assert_eq!(raft.commit(), joint + 2);
+}

@@ -277,7 +277,8 @@ async fn force_after_unfinished_removal(removes_itself: bool) {
         "--endpoints",
         &endpoint,
     ];
-    try_run(&remove).await.failed(1, &["timed out"]);
+    let ran = try_run(&remove).await;
+    assert!(ran.stderr.contains("leader changed"), "{ran:?}");
 
     for more in [&[("force-new-cluster", "true")][..], &[]] {
         cluster.members[leader].kill().await;
