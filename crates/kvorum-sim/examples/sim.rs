@@ -3,9 +3,11 @@
 //! `KVORUM_SIM_SEED=n`: one world, its trace on standard output. Otherwise `KVORUM_SIM_SEEDS` worlds (20) from
 //! `KVORUM_SIM_FIRST` on (1), each with `KVORUM_SIM_MINUTES` (1) of faults and up to `KVORUM_SIM_FOUNDERS_MAX` (5)
 //! founders, on all processors. `KVORUM_SIM_BUG=name` plants a bug. `KVORUM_SIM_DISASTER` brings a majority back from old
-//! copies.
+//! copies. Those defaults belong to the kind `busy`; `KVORUM_SIM_KIND` chooses another, and `--kinds` lists them.
 
 use std::process::ExitCode;
+
+use kvorum_sim::Kind;
 
 fn number(name: &str, default: u64) -> u64 {
     match std::env::var(name) {
@@ -17,8 +19,14 @@ fn number(name: &str, default: u64) -> u64 {
 }
 
 fn main() -> ExitCode {
-    let minutes = number("KVORUM_SIM_MINUTES", 1);
-    let founders = 3..=number("KVORUM_SIM_FOUNDERS_MAX", 5);
+    if std::env::args().any(|argument| argument == "--kinds") {
+        Kind::ALL.iter().for_each(|kind| println!("{}", kind.name()));
+        return ExitCode::SUCCESS;
+    }
+    let kind = std::env::var("KVORUM_SIM_KIND").map_or(Kind::Busy, |name| {
+        let named = Kind::ALL.iter().find(|kind| kind.name() == name);
+        *named.unwrap_or_else(|| panic!("there is no kind {name}; --kinds lists them"))
+    });
     let bug = std::env::var("KVORUM_SIM_BUG").ok().map(|name| {
         let named = |bug: &kvorum_sim::Bug| format!("{bug:?}") == name;
         kvorum_sim::Bug::ALL
@@ -26,16 +34,19 @@ fn main() -> ExitCode {
             .find(named)
             .unwrap_or_else(|| panic!("there is no bug {name}"))
     });
-    let plan = |seed| kvorum_sim::Plan {
-        bug,
-        disaster: std::env::var("KVORUM_SIM_DISASTER").is_ok(),
-        duration: minutes * 60_000_000,
-        founders: founders.clone(),
-        ..kvorum_sim::Plan::new(seed)
+    let plan = |seed| {
+        let mut plan = kind.plan(seed);
+        plan.bug = bug;
+        plan.disaster |= std::env::var("KVORUM_SIM_DISASTER").is_ok();
+        plan.founders = *plan.founders.start()..=number("KVORUM_SIM_FOUNDERS_MAX", *plan.founders.end());
+        if let minutes @ 1.. = number("KVORUM_SIM_MINUTES", 0) {
+            plan.duration = minutes * 60_000_000;
+        }
+        plan
     };
     if std::env::var("KVORUM_SIM_SEED").is_ok() {
         let seed = number("KVORUM_SIM_SEED", 0);
-        let report = kvorum_sim::run(&kvorum_sim::Plan {
+        let report = kind.run(&kvorum_sim::Plan {
             trace: true,
             ..plan(seed)
         });
@@ -49,7 +60,7 @@ fn main() -> ExitCode {
     }
     let first = number("KVORUM_SIM_FIRST", 1);
     let seeds = first..first + number("KVORUM_SIM_SEEDS", 20);
-    let reports = kvorum_sim::run_all(seeds.map(plan).collect(), |report| {
+    let reports = kind.run_all(&seeds.map(plan).collect::<Vec<_>>(), |report| {
         println!("{}", report.summary())
     });
     let mut marks = kvorum_sim::Marks::default();

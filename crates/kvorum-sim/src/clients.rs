@@ -179,7 +179,7 @@ impl Client {
             }
             _ => None,
         };
-        let give_up_at = env.now + 20 * env.profile.election_timeout;
+        let give_up_at = env.now + 20 * env.profile.wait_unit();
         self.work = Some(Work {
             goal,
             session_seq,

@@ -128,6 +128,10 @@ pub(crate) enum Event {
         host: MemberId,
         power: bool,
     },
+    /// A member is restarted with the new version.
+    Upgrade {
+        host: MemberId,
+    },
     /// Links work again.
     Unblock {
         links: Vec<(MemberId, MemberId)>,
@@ -166,6 +170,8 @@ pub(crate) enum ProcessEvent {
     /// The log's writer has done what it took; or tries a full disk again.
     LogDone,
     LogRetry,
+    /// The further syncs of that work have taken their time.
+    LogSynced,
     /// The applier has done what it took.
     ApplyDone,
     /// A store with files is maintained.
@@ -344,6 +350,10 @@ impl Env {
         self.bug == Some(bug)
     }
 
+    fn link_delay(&mut self) -> Micros {
+        20 + self.profile.slowness.latency + self.random.about(self.profile.link)
+    }
+
     /// Sends a frame that takes part in the world's weather.
     pub(crate) fn transmit(&mut self, from: MemberId, to: MemberId, frame: Frame) {
         if self.net.is_blocked(from, to) {
@@ -361,13 +371,16 @@ impl Env {
         if is_lost && !frame.is_of_transfer() {
             return self.not_sent(from, to, &frame);
         }
+        let Some(queued) = self.net.lanes.enqueue(&self.profile, self.now, from, to, &frame) else {
+            return self.not_sent(from, to, &frame);
+        };
         if let Frame::Forward { id, .. } = frame {
             self.net.note_forward(from, to, id);
             if self.has_bug(Bug::ForwardCalledUnsent) && self.random.one_in(20) {
                 self.notice(from, to, 500, 0, vec![id]);
             }
         }
-        let mut delay = 20 + self.random.about(self.profile.link);
+        let mut delay = self.link_delay();
         if frame.is_of_transfer() {
             delay += self.net.transfer_delay;
         }
@@ -392,7 +405,7 @@ impl Env {
             && self.random.per_mille(self.profile.duplication);
         if copies {
             self.reach(Mark::MessageDuplicated);
-            let again = delay + self.random.about(self.profile.link * 20);
+            let again = queued + delay + self.random.about(self.profile.link * 20);
             self.schedule(
                 again,
                 Event::Arrival {
@@ -410,7 +423,7 @@ impl Env {
             Some(self.net.life(to))
         };
         self.schedule(
-            at - self.now,
+            queued + at - self.now,
             Event::Arrival {
                 from,
                 to,
@@ -465,13 +478,13 @@ impl Env {
 
     /// Calls at an address.
     pub(crate) fn call(&mut self, call: Call) {
-        let delay = 20 + self.random.about(self.profile.link);
+        let delay = self.link_delay();
         self.schedule(delay, Event::Call(Box::new(call)));
     }
 
     /// Answers a call.
     pub(crate) fn reply(&mut self, from: HostId, call: &Call, reply: Response) {
-        let delay = 20 + self.random.about(self.profile.link);
+        let delay = self.link_delay();
         let reply = Event::Response {
             from,
             to: call.from,
@@ -508,7 +521,7 @@ impl Env {
     pub(crate) fn patience(&mut self, timeouts_min: u64) -> Micros {
         match self.incident {
             Some(_) => incidents::PATIENCE,
-            None => self.profile.election_timeout * self.random.between(timeouts_min, 6),
+            None => self.profile.wait_unit() * self.random.between(timeouts_min, 6),
         }
     }
 
@@ -541,7 +554,10 @@ impl Env {
 
     /// Answers a client after the way back.
     pub(crate) fn answer(&mut self, client: usize, attempt: u64, answer: Answer) {
-        let delay = self.random.between(30, 300);
+        let mut delay = self.random.between(30, 300);
+        if matches!(answer, Answer::NotApplied) {
+            delay += self.profile.backoff;
+        }
         self.schedule(
             delay,
             Event::Answer {

@@ -55,12 +55,15 @@ pub enum SpaceBug {
 
 /// Runs the world of this seed, in which the disks fill up.
 pub fn run_filling(seed: u64, bug: Option<SpaceBug>) -> Report {
+    run_with(&plan(seed), Some(Script::Filling(bug)))
+}
+
+pub(crate) fn plan(seed: u64) -> Plan {
     let members = if seed.is_multiple_of(3) { 1 } else { 3 };
-    let plan = Plan {
+    Plan {
         founders: members..=members,
         ..Plan::new(seed)
-    };
-    run_with(&plan, Some(Script::Filling(bug)))
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

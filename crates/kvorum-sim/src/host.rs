@@ -70,8 +70,8 @@ pub(crate) struct Host {
     removals: u32,
     state: State,
     lives: u64,
-    /// Until then it runs a version of kvorum that knows the first feature level only.
-    pub upgraded_at: Micros,
+    /// Otherwise it starts a version of kvorum that knows the first feature level only.
+    pub is_upgraded: bool,
     clock: LocalClock,
     /// The newest revision that callers could see here, in all its lives.
     shown: Revision,
@@ -163,7 +163,7 @@ impl Host {
             removals: 0,
             state,
             lives: 0,
-            upgraded_at: 0,
+            is_upgraded: true,
             clock,
             shown: 0,
             paused: false,
@@ -335,11 +335,7 @@ impl Host {
         } else {
             env.random.next()
         };
-        let feature_level = if env.now < self.upgraded_at {
-            1
-        } else {
-            FEATURE_LEVEL
-        };
+        let feature_level = if self.is_upgraded { FEATURE_LEVEL } else { 1 };
         let opened = if env.has_space_bug(SpaceBug::StartRollsBack) {
             StateMachine::open(store, machine_options(feature_level))
         } else {
@@ -432,6 +428,7 @@ impl Host {
 
     fn options(&self, env: &mut Env, boot: u64) -> kvorum_node::Options {
         let profile = &env.profile;
+        let limits = profile.limits;
         let raft = kvorum_raft::Options {
             id: self.member,
             cluster: CLUSTER,
@@ -439,19 +436,19 @@ impl Host {
             seed: boot,
             election_timeout: profile.election_timeout,
             heartbeat_interval: profile.heartbeat_interval,
-            pre_vote: true,
+            pre_vote: profile.pre_vote,
             // The setting may differ between members, and change with a restart.
             lease_reads: profile.lease_reads && (env.calm || !boot.is_multiple_of(4)),
-            append_bytes_max: 4096,
-            append_entries_max: usize::MAX,
+            append_bytes_max: limits.append_bytes_max,
+            append_entries_max: limits.append_entries_max,
             check_quorum: 0,
-            window_messages: 8,
-            window_bytes: 16 << 10,
-            uncommitted_bytes_max: 256 << 10,
+            window_messages: limits.window_messages,
+            window_bytes: limits.window_bytes,
+            uncommitted_bytes_max: limits.uncommitted_bytes_max,
             cache_bytes_max: profile.cache_bytes_max,
-            apply_bytes_max: 8192,
+            apply_bytes_max: limits.apply_bytes_max,
             entry_bytes_max: 8192,
-            promote_lag_bytes: 8192,
+            promote_lag_bytes: limits.promote_lag_bytes,
             retain_bytes_max: profile.retain_bytes_max,
         };
         let record = MemberRecord {
@@ -467,10 +464,10 @@ impl Host {
             raft,
             record,
             fresh_uuid,
-            held_requests_max: 64,
-            forward_bytes_max: 4096,
-            batch_bytes_max: 4096,
-            log_writes_open_max: 2,
+            held_requests_max: limits.held_requests_max,
+            forward_bytes_max: limits.forward_bytes_max,
+            batch_bytes_max: limits.batch_bytes_max,
+            log_writes_open_max: limits.log_writes_open_max,
             lease_checkpoint_interval: profile.lease_checkpoint_interval,
             keeps_addresses: false,
             compacts_by_age: true,
@@ -586,7 +583,7 @@ impl Host {
             incarnation: self.incarnation,
             cluster_uuid: process.net.links.own().cluster_uuid,
             founders: self.founders.clone(),
-            upgraded_at: self.upgraded_at,
+            is_upgraded: self.is_upgraded,
             ..Host::unused((id, self.member), env.net.fresh_address(), self.clock, state)
         })
     }
@@ -658,6 +655,10 @@ impl Host {
             ProcessEvent::Run => process.run(env),
             ProcessEvent::LogDone => {
                 process.log_done(env);
+                None
+            }
+            ProcessEvent::LogSynced => {
+                process.log_synced(env);
                 None
             }
             ProcessEvent::LogRetry => {

@@ -85,10 +85,17 @@ impl Incident {
     }
 
     fn play(self, seed: u64, has_bug: bool) -> Report {
-        let plan = Plan {
+        run_with(&Incident::plan(seed), Some(self.script(has_bug)))
+    }
+
+    pub(crate) fn plan(seed: u64) -> Plan {
+        Plan {
             duration: STRIKE_AT + PATIENCE + 2 * T_MIN,
             ..Plan::new(seed)
-        };
+        }
+    }
+
+    pub(crate) fn script(self, has_bug: bool) -> Script {
         let course = Course {
             incident: self,
             has_bug,
@@ -99,7 +106,7 @@ impl Incident {
             replaced_after: None,
             spared: 0,
         };
-        run_with(&plan, Some(Script::Incident(course)))
+        Script::Incident(course)
     }
 
     /// The time after which another member must lead; `None` if the leader must stay.

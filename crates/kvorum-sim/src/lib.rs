@@ -2,7 +2,7 @@
 //!
 //! What version 0.3.0 exported keeps working. Newer items are internal to kvorum, and may change.
 //!
-//! A [`Plan`] names a seed; [`run`] plays the world that follows from it: three to seven whole replicas
+//! A [`Plan`] names a seed; [`run`] plays the world that follows from it: one to seven whole replicas
 //! ([`kvorum_node`]), each with a log on a simulated disk and the production state machine on a simulated store,
 //! clients and watchers, and faults of all kinds. Then everything is healed, the members must agree within a
 //! simulated minute, and what the clients and watchers saw goes to the checkers of [`kvorum_check`].
@@ -17,8 +17,11 @@
 //! (what a seed draws), `truth` (what must hold between members at all times), `service` (that the cluster serves when it
 //! can), `trials` (that one sick member does not slow it), `incidents` (that clients hardly notice a failure),
 //! `callers` (that abandoned writes are not proposed), `filling` (that full disks recover) with `space`, `store` and `volume`,
+//! `kinds` (all kinds of worlds), `limits`, `slowness` and `lanes` (what wide worlds add), `availability` (that clients get
+//! answers beside a broken minority), `repeats` (that repetition is bounded), `rescue` (forced clusters),
 //! `marks`, `bugs`, `trace`.
 
+mod availability;
 mod bugs;
 mod callers;
 mod clients;
@@ -30,7 +33,10 @@ mod env;
 mod filling;
 mod host;
 mod incidents;
+mod kinds;
+mod lanes;
 mod lessees;
+mod limits;
 mod log_rot;
 mod marks;
 mod memory;
@@ -38,7 +44,10 @@ mod nemesis;
 mod network;
 mod process;
 mod profile;
+mod repeats;
+mod rescue;
 mod service;
+mod slowness;
 mod space;
 mod storage;
 mod store;
@@ -54,6 +63,7 @@ mod world;
 pub use bugs::Bug;
 pub use filling::{SpaceBug, run_filling};
 pub use incidents::Incident;
+pub use kinds::Kind;
 pub use marks::{Mark, Marks};
 pub use trials::Trial;
 pub use world::{CONVERGENCE_MAX, Plan, Report, run, run_all, run_with_expiry};

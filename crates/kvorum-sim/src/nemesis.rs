@@ -198,7 +198,7 @@ impl Nemesis {
         }
         let mut learners = configuration.learners.iter().copied();
         let learner = learners.find(|id| !self.to_vote.contains(id));
-        if let Some(learner) = learner.filter(|_| env.calm || env.random.one_in(3)) {
+        if let Some(learner) = learner.filter(|_| env.calm || env.random.one_in(env.profile.promote_one_in)) {
             self.ask(env, hosts, AdminRequest::Promote(learner));
         }
     }
@@ -249,7 +249,8 @@ impl Nemesis {
         {
             return;
         }
-        let grow = members.len() < 4 || (members.len() < MEMBERS_MAX && env.random.one_in(2));
+        let grow =
+            members.len() <= env.profile.members_min || (members.len() < MEMBERS_MAX && env.random.one_in(2));
         if grow {
             return self.announce(env, hosts);
         }
@@ -349,7 +350,9 @@ impl Nemesis {
         };
         let is_calm = !env.net.is_divided() && !env.net.bad_weather;
         let is_member = configuration.contains(victim) && !hosts[&victim].paused;
-        if !is_calm || !is_member || !all_know_each_other(hosts, &configuration) {
+        // Such a copy votes for itself before any peer can refuse it.
+        let acts_alone = configuration.is_sole_voter(victim) || !env.profile.pre_vote;
+        if acts_alone || !is_calm || !is_member || !all_know_each_other(hosts, &configuration) {
             return;
         }
         if let Some(copy) = hosts[&victim].double(env) {
@@ -381,13 +384,18 @@ impl Nemesis {
         let refusals = copy.process().map(|process| &process.net.refusals);
         let was_told =
             refusals.is_some_and(|refusals| refusals.iter().any(|why| why.contains("another process")));
-        if env.now > since + COPY_HEARS_WITHIN && !was_told {
+        if env.now > since + COPY_HEARS_WITHIN + 8 * env.profile.slowness.latency && !was_told {
             env.fail(format!(
                 "a copy of member {} was not told that it is one",
                 copy.member
             ));
         }
         copy.crash(env, false);
+    }
+
+    /// Whether a request of the administrator may still change the cluster.
+    pub(crate) fn is_waiting(&self) -> bool {
+        self.asked.is_some()
     }
 
     /// A member that was to vote, and does not.
@@ -437,7 +445,7 @@ impl Nemesis {
         self.next_id += 1;
         let id = self.next_id;
         env.note(format_args!("{host} is asked: {request:?}"));
-        let give_up_at = env.now + 12 * env.profile.election_timeout;
+        let give_up_at = env.now + 12 * env.profile.wait_unit();
         self.asked = Some(Asked {
             id,
             request: request.clone(),
@@ -475,7 +483,7 @@ impl Nemesis {
 }
 
 /// Whether all members are there, and agree on who is one.
-fn is_settled(hosts: &Hosts, configuration: &Configuration) -> bool {
+pub(crate) fn is_settled(hosts: &Hosts, configuration: &Configuration) -> bool {
     let agrees = |id: MemberId| {
         let process = hosts.get(&id).and_then(Host::process);
         process.is_some_and(|process| {
@@ -488,7 +496,7 @@ fn is_settled(hosts: &Hosts, configuration: &Configuration) -> bool {
 
 /// Whether all members are there, and each knows from the cluster's records where the others are: a restart forgets what it
 /// only heard.
-fn all_know_each_other(hosts: &Hosts, configuration: &Configuration) -> bool {
+pub(crate) fn all_know_each_other(hosts: &Hosts, configuration: &Configuration) -> bool {
     let members = configuration.members();
     let knows_all = |id: &MemberId| {
         let process = hosts[id].process().expect("the membership is settled");

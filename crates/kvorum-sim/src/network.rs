@@ -10,6 +10,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use kvorum_raft::{LogId, MemberId, Micros, Term, Token};
 
+use crate::lanes::Lanes;
+
 /// A machine. It has the number of the member on it; one that runs a copy of a member's data, or belongs to another
 /// cluster, has one beyond [`HOSTS_APART`].
 pub(crate) type HostId = u64;
@@ -85,6 +87,7 @@ pub(crate) struct Network {
     /// How many partitions block a link now, by (from, to).
     blocked: BTreeMap<(MemberId, MemberId), u32>,
     pub bad_weather: bool,
+    pub lanes: Lanes,
     /// What each frame of a snapshot's transfer takes longer than others.
     pub transfer_delay: Micros,
     /// When the last frame of a link arrives, where order is kept.
@@ -149,6 +152,7 @@ impl Network {
     /// It is gone; its system says so to whoever is connected, unless the machine is `silent`.
     pub(crate) fn end_life(&mut self, host: HostId, now: Micros, silent: bool) {
         self.lives.insert(host, 0);
+        self.lanes.close(host);
         self.deaths.insert(host, (now, !silent));
         self.places.retain(|_, other| *other != host);
     }

@@ -27,6 +27,7 @@ use crate::env::{Env, Event, ProcessEvent};
 use crate::incidents::Incident;
 use crate::marks::Mark;
 use crate::network::{Frame, HostId};
+use crate::repeats::Repeats;
 use crate::space::ProcessSpace;
 use crate::storage::{ApplyWork, LogWork};
 use crate::store::SimStore;
@@ -163,6 +164,7 @@ pub(crate) struct Process {
     pub staged_count: Staged,
     pub watching: Watching,
     pub net: Connections,
+    repeats: Repeats,
 
     leading: bool,
     joint: bool,
@@ -224,6 +226,7 @@ impl Process {
             staged_count: 0,
             watching,
             net: Connections::new(links),
+            repeats: Repeats::default(),
             leading: false,
             joint,
             slept_leading: None,
@@ -557,6 +560,7 @@ impl Process {
         {
             let check = self.vouches(env, core.term, message.to, &core.body);
             env.must(check);
+            self.repeats.check(env, core);
         }
         let bytes = message.encode();
         env.trace.bytes(&bytes);
@@ -705,7 +709,7 @@ impl Process {
         {
             record.promote_when_ready = false;
         }
-        let deadline = self.clock.local(env.now) + 8 * env.profile.election_timeout;
+        let deadline = self.clock.local(env.now) + 8 * env.profile.wait_unit();
         self.push(
             env,
             Input::Admin {

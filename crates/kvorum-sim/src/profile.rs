@@ -7,6 +7,16 @@ use kvorum_raft::Micros;
 
 use kvorum_testkit::Random;
 
+use crate::limits::Limits;
+use crate::slowness::Slowness;
+
+/// The longest election timeout for which the deadlines of the checks are stated.
+const USUAL_TIMEOUT: Micros = 750_000;
+/// For each such part of a deadline, a slow world gets the time of one more round of replication.
+const TIME_PER_ROUND: Micros = 250_000;
+/// The members and the holders of leases write by themselves, so a window must carry an entry in this time.
+const ENTRY_TIME_MAX: Micros = 50_000;
+
 /// Something that goes wrong on purpose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Fault {
@@ -84,6 +94,17 @@ pub(crate) struct Profile {
     pub think: Micros,
     pub election_timeout: Micros,
     pub heartbeat_interval: Micros,
+    pub pre_vote: bool,
+    pub limits: Limits,
+    pub slowness: Slowness,
+    /// The frames that can wait on one lane of a narrow link.
+    pub lane_frames_max: usize,
+    /// The administrator removes no member from a cluster of this size.
+    pub members_min: usize,
+    /// The administrator promotes a learner at one in so many looks.
+    pub promote_one_in: u64,
+    /// A client's pause after a refusal.
+    pub backoff: Micros,
     pub lease_reads: bool,
     pub lease_checkpoint_interval: Micros,
     /// Mean delay of a message.
@@ -127,6 +148,13 @@ impl Profile {
             think: *random.pick(&[1_000, 5_000, 20_000]),
             election_timeout,
             heartbeat_interval: election_timeout / random.between(5, 8),
+            pre_vote: true,
+            limits: Limits::USUAL,
+            slowness: Slowness::default(),
+            lane_frames_max: usize::MAX,
+            members_min: 3,
+            promote_one_in: 3,
+            backoff: 0,
             lease_reads: random.one_in(4),
             lease_checkpoint_interval: *random.pick(&[300_000, 1_000_000, 2_500_000]),
             link: *random.pick(&[100, 500, 2_000, 5_000]),
@@ -144,5 +172,55 @@ impl Profile {
             fault_interval: *random.pick(&[500_000, 1_500_000, 4_000_000]),
             faults,
         }
+    }
+
+    /// Draws what other worlds keep fixed, and lightens the load, which makes the world cheap.
+    pub(crate) fn widen(&mut self, random: &mut Random) {
+        self.election_timeout = *random.pick(&[150_000, 500_000, 750_000, 750_000, 1_000_000, 2_500_000]);
+        self.heartbeat_interval = self.election_timeout / random.between(5, 10);
+        self.pre_vote = !random.one_in(6);
+        self.limits = Limits::draw(random);
+        self.slowness = Slowness::draw(random, self.election_timeout);
+        self.lane_frames_max = *random.pick(&[128, 8192]);
+        self.members_min = 1;
+        self.promote_one_in = *random.pick(&[3, 40]);
+        self.clients = random.between(2, 6);
+        self.think = *random.pick(&[20_000, 50_000, 200_000]);
+        self.backoff = 15_000 + self.slowness.round() / 8;
+        self.value_bytes_max = *random.pick(&[16, 200, 1500, 2500]);
+        self.fault_interval += self.slowness.round();
+        if random.one_in(2) {
+            // With few kinds of faults, each strikes often enough to meet its own consequences.
+            self.faults = (0..random.between(1, 4))
+                .map(|_| *random.pick(&self.faults))
+                .collect();
+        }
+        self.fit_load();
+    }
+
+    /// Keeps the load below what the slowest follower can receive. Otherwise it would rightly never catch up.
+    fn fit_load(&mut self) {
+        let entry_bytes = 100 + self.value_bytes_max * 2 / 3;
+        let round = self.slowness.round() + 4 * (self.link + self.disk);
+        let entry_time = |limits: &Limits| round / limits.window_entries(entry_bytes as usize);
+        while entry_time(&self.limits) > ENTRY_TIME_MAX {
+            self.limits.window_messages *= 2;
+            self.limits.window_bytes *= 2;
+        }
+        let lane_time = entry_bytes * self.slowness.kibibyte.time / 1024;
+        self.think = self
+            .think
+            .max(self.clients * (entry_time(&self.limits) + lane_time));
+    }
+
+    /// The time that this world gets for what a fast one must do within `usual`.
+    pub(crate) fn allow(&self, usual: Micros) -> Micros {
+        usual * self.election_timeout.max(USUAL_TIMEOUT) / USUAL_TIMEOUT
+            + usual / TIME_PER_ROUND * self.slowness.round()
+    }
+
+    /// The unit of the time for which callers wait: an election timeout, and more in a slow world.
+    pub(crate) fn wait_unit(&self) -> Micros {
+        self.election_timeout + 2 * self.slowness.round()
     }
 }

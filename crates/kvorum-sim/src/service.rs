@@ -47,14 +47,15 @@ impl Service {
             self.had_space_at = env.now;
         }
         let states = || hosts.values().map(|host| format!("\n  {}", host.describe()));
-        let patience = PATIENCE * if env.profile.loss > 0 { 2 } else { 1 };
+        let patience = env.profile.allow(PATIENCE) * if env.profile.loss > 0 { 2 } else { 1 };
         if self.could_serve(env.now, hosts, self.served_at + patience, patience) {
             let (seconds, states) = (patience / 1_000_000, states().collect::<String>());
             env.fail(format!(
                 "a healthy majority has not served for {seconds} s:{states}"
             ));
         }
-        if self.could_serve(env.now, hosts, self.had_space_at + HANDOVER, HANDOVER) {
+        let handover = env.profile.allow(HANDOVER);
+        if self.could_serve(env.now, hosts, self.had_space_at + handover, handover) {
             let states: String = states().collect();
             env.fail(format!(
                 "a leader with a full disk or a damaged store goes on leading:{states}"

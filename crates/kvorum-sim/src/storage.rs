@@ -54,7 +54,8 @@ impl Process {
             self.log_busy = true;
             let count = self.log.len().min(WRITES_MAX);
             self.log_taken = self.log.drain(..count).collect();
-            let delay = 20 + env.random.about(env.profile.disk) + self.disk_delay;
+            let first_sync = self.prepaid_syncs() * env.profile.slowness.sync.of(self.host);
+            let delay = 20 + env.random.about(env.profile.disk) + self.disk_delay + first_sync;
             self.after(env, delay, ProcessEvent::LogDone);
             if !env.calm && self.taken_bytes() > 1024 && env.random.one_in(40) {
                 // Writes are short; this is how a power loss finds some under way that are large enough to be torn.
@@ -69,6 +70,26 @@ impl Process {
         }
     }
 
+    /// The first sync of a write takes its time before the disk changes, so that a crash can interrupt it. The number of
+    /// further syncs is known only afterwards.
+    fn prepaid_syncs(&self) -> u64 {
+        u64::from(
+            self.log_taken
+                .iter()
+                .any(|work| matches!(work, LogWork::Persist(_))),
+        )
+    }
+
+    fn syncs(&mut self) -> u64 {
+        let stats = self.replica.log.wal().stats();
+        stats.batch_syncs + stats.other_syncs
+    }
+
+    /// The time of the syncs that the disk has seen beyond the first `paid_syncs`.
+    fn unpaid_time(&mut self, env: &Env, paid_syncs: u64) -> Micros {
+        self.syncs().saturating_sub(paid_syncs) * env.profile.slowness.sync.of(self.host)
+    }
+
     fn taken_bytes(&self) -> usize {
         let entries = self.log_taken.iter().flat_map(|work| match work {
             LogWork::Persist(persist) => &persist.entries[..],
@@ -80,13 +101,14 @@ impl Process {
     /// What the writer took is written now.
     pub(crate) fn log_done(&mut self, env: &mut Env) {
         self.limit_log();
+        let paid_syncs = self.syncs() + self.prepaid_syncs();
         let mut persists = VecDeque::new();
         let mut result = Ok(());
         while let Some(work) = self.log_taken.pop_front() {
             match work {
                 LogWork::Persist(persist) => persists.push_back(persist),
                 LogWork::Purge(meta) => {
-                    result = self.write_log(env, &mut persists);
+                    result = self.write_log(env, &mut persists, paid_syncs);
                     if result.is_ok() {
                         result = self.replica.log.purge(&meta);
                     } else {
@@ -99,14 +121,13 @@ impl Process {
             }
         }
         if result.is_ok() {
-            result = self.write_log(env, &mut persists);
+            result = self.write_log(env, &mut persists, paid_syncs);
         }
         match result {
-            Ok(()) => {
-                self.log_busy = false;
-                self.follow_space(env);
-                self.kick_log(env);
-            }
+            Ok(()) => match self.unpaid_time(env, paid_syncs) {
+                0 => self.log_synced(env),
+                time => self.after(env, time, ProcessEvent::LogSynced),
+            },
             Err(WalError::NoSpace { .. }) => {
                 env.reach(Mark::DiskFull);
                 for persist in persists.into_iter().rev() {
@@ -129,8 +150,22 @@ impl Process {
         }
     }
 
+    /// The writer is free for its next batch.
+    pub(crate) fn log_synced(&mut self, env: &mut Env) {
+        if self.log_taken.is_empty() {
+            self.log_busy = false;
+            self.follow_space(env);
+            self.kick_log(env);
+        }
+    }
+
     /// Writes what waits, tells the replica, and notes what the disk holds now.
-    fn write_log(&mut self, env: &mut Env, persists: &mut VecDeque<Persist>) -> Result<(), WalError> {
+    fn write_log(
+        &mut self,
+        env: &mut Env,
+        persists: &mut VecDeque<Persist>,
+        paid_syncs: u64,
+    ) -> Result<(), WalError> {
         if persists.is_empty() {
             return Ok(());
         }
@@ -158,7 +193,11 @@ impl Process {
         }
         self.on_disk.last = self.replica.log.wal().stats().last_index;
         if !env.has_bug(Bug::PersistedTooEarly) {
-            self.push(env, Input::Persisted(seq));
+            let persisted = Input::Persisted(seq);
+            match self.unpaid_time(env, paid_syncs) {
+                0 => self.push(env, persisted),
+                time => self.after(env, time, ProcessEvent::Notice(Box::new(persisted))),
+            }
         }
         Ok(())
     }
@@ -288,7 +327,8 @@ impl Process {
     fn kick_apply(&mut self, env: &mut Env) {
         if !self.apply_busy && !self.apply.is_empty() {
             self.apply_busy = true;
-            let mut delay = 5 + env.random.about(env.profile.apply);
+            let mut delay =
+                5 + env.random.about(env.profile.apply) + env.profile.slowness.apply.of(self.host);
             if matches!(self.apply.front(), Some(ApplyWork::Install { .. }))
                 && !env.calm
                 && env.random.one_in(2)
@@ -512,6 +552,7 @@ impl Process {
             ));
         };
         env.reach(Mark::SnapshotInstalled);
+        env.note_install(self.id);
         self.rot = Rot::Sound;
         let report = self.replica.apply.install(machine);
         self.install = (!env.has_bug(Bug::InstallRecordLost)).then_some((meta.last.index, meta.last.term));

@@ -175,7 +175,7 @@ impl Process {
         if !(is_stormy && matches!(frame, Frame::End { .. }) && env.random.one_in(4)) {
             env.transmit(self.host, host, frame);
         }
-        let patience = 2 * env.profile.election_timeout;
+        let patience = 2 * env.profile.wait_unit();
         self.after(env, patience, ProcessEvent::TransferTimeout { stream, sent });
         if !env.calm && env.random.one_in(40) {
             // Transfers are short; this is how some of them are hit.

@@ -10,7 +10,6 @@ use kvorum_raft::{Index, MemberId, Micros};
 use crate::env::{Env, Event};
 use crate::host::Host;
 use crate::log_rot::rot_old_entries;
-use crate::marks::Mark;
 use crate::nemesis;
 use crate::profile::Profile;
 use crate::world::{Plan, Report, Script, run_with};
@@ -70,10 +69,17 @@ impl Trial {
     }
 
     fn play(self, seed: u64, has_bug: bool) -> Report {
-        let plan = Plan {
+        run_with(&Trial::plan(seed), Some(self.script(seed, has_bug)))
+    }
+
+    pub(crate) fn plan(seed: u64) -> Plan {
+        Plan {
             duration: 16 * SECOND,
             ..Plan::new(seed)
-        };
+        }
+    }
+
+    pub(crate) fn script(self, seed: u64, has_bug: bool) -> Script {
         let running = Running {
             trial: self,
             has_bug,
@@ -83,7 +89,7 @@ impl Trial {
             healthy_rate: 0,
             installed: 0,
         };
-        run_with(&plan, Some(Script::Trial(running)))
+        Script::Trial(running)
     }
 }
 
@@ -110,7 +116,7 @@ pub(crate) struct Running {
     entries: Index,
     /// The entries that were applied while all were healthy, in as much time as is counted later.
     healthy_rate: u64,
-    /// The snapshots that were installed before the member fell sick.
+    /// The snapshots that the member has installed since it fell sick. The log is so short that others may need one, too.
     installed: u64,
 }
 
@@ -149,6 +155,13 @@ impl Running {
 }
 
 impl Env {
+    /// `member` has installed a snapshot.
+    pub(crate) fn note_install(&mut self, member: MemberId) {
+        if let Some(running) = self.trial.as_mut().filter(|running| running.sick == member) {
+            running.installed += 1;
+        }
+    }
+
     /// Whether this world has the planted bug of `trial`.
     pub(crate) fn has_bug_of(&self, trial: Trial) -> bool {
         self.trial
@@ -169,7 +182,7 @@ pub(crate) fn go_on(env: &mut Env, hosts: &mut BTreeMap<MemberId, Host>, step: S
         Step::CountSick => {}
         Step::FallSick => {
             running.healthy_rate = entries;
-            running.installed = env.marks.count(Mark::SnapshotInstalled);
+            running.installed = 0;
             if running.trial.rots_a_log() {
                 for process in hosts.values_mut().filter_map(Host::process_mut) {
                     process.replica.node.keep_log(0);
@@ -233,7 +246,7 @@ fn judge(env: &Env, hosts: &BTreeMap<MemberId, Host>, running: &Running, rate: u
             "the healthy majority applies {rate} entries while member {sick} is sick, and applied {healthy_rate} before"
         ));
     }
-    let installed = env.marks.count(Mark::SnapshotInstalled) - running.installed;
+    let installed = running.installed;
     let applied = hosts[&sick]
         .process()
         .map_or(0, |process| process.machine().applied().1);

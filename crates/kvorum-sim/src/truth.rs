@@ -126,6 +126,11 @@ impl Truth {
         self.applied.len() as Index
     }
 
+    /// The term of the last entry that anyone applied.
+    pub(crate) fn last_term(&self) -> Term {
+        self.applied.last().map_or(0, |entry| entry.0)
+    }
+
     /// Whether this request of a session stands in the log a second time.
     pub(crate) fn is_repeated(&mut self, session: SessionRef, index: Index) -> bool {
         *self.requests.entry((session.id, session.seq)).or_insert(index) != index

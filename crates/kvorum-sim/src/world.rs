@@ -1,7 +1,7 @@
 //! A world: members, clients, watchers, faults, and the one queue of events that drives them all.
 //!
-//! Three parts: the run with its faults; then everything is healed, and the members must agree within a simulated
-//! minute; then what everybody saw goes to the checkers.
+//! Four parts: the run with its faults; then clients must get answers beside a broken minority; then everything is healed,
+//! and the members must agree; then what everybody saw goes to the checkers.
 
 use std::collections::BTreeMap;
 use std::num::NonZero;
@@ -14,6 +14,7 @@ use kvorum_node::Readiness;
 use kvorum_node::Upgrade;
 use kvorum_raft::{MemberId, Micros};
 
+use crate::availability::{self, Outage};
 use crate::bugs::Bug;
 use crate::clients::{Answer, Client, key};
 use crate::connections::Response;
@@ -23,11 +24,13 @@ use crate::env::{Env, Event, ProcessEvent};
 use crate::filling::{Operator, SpaceBug};
 use crate::host::Host;
 use crate::incidents::{self, Course};
+use crate::kinds::Kind;
 use crate::lessees::{FIRST as FIRST_LESSEE, Lessee};
 use crate::marks::{Mark, Marks};
 use crate::nemesis::{self, Nemesis};
 use crate::process::Process;
 use crate::profile::{Fault, Profile};
+use crate::rescue::Rescue;
 use crate::service::{self, Service};
 use crate::space::DiskPlan;
 use crate::trace::Trace;
@@ -35,10 +38,11 @@ use crate::trials::{self, Running};
 use crate::watchers::Watcher;
 use kvorum_testkit::Random;
 
-/// Within this time after the last fault all members must agree, and have served the last requests.
+/// Within this time after the last fault all members must agree, and have served the last requests. Slow worlds get more.
 pub const CONVERGENCE_MAX: Micros = 60_000_000;
 /// Between two looks at a healed world.
 const LOOK_INTERVAL: Micros = 250_000;
+
 const WATCHERS: usize = 4;
 const LESSEES: usize = 3;
 
@@ -121,6 +125,9 @@ impl Report {
 #[derive(Debug)]
 enum Phase {
     Faults,
+    /// Healed, and the clients go on.
+    Settling,
+    Outage(Outage),
     /// Healed; the members do not agree yet.
     Converging,
     /// All agree; each live member is asked to write, then to read everything, by a client of its own.
@@ -139,11 +146,14 @@ struct World {
     watchers: Vec<Watcher>,
     /// It takes the place of all clients and faults in a world whose disks fill up.
     operator: Option<Operator>,
+    rescue: Option<Rescue>,
     nemesis: Nemesis,
     service: Service,
     history: History,
     phase: Phase,
     healed_at: Micros,
+    /// The snapshots that were installed before the last writes began.
+    installs: u64,
     convergence: Option<Micros>,
     finals: Vec<FinalState>,
 }
@@ -164,6 +174,8 @@ pub(crate) enum Script {
     Incident(Course),
     Filling(Option<SpaceBug>),
     Expiry,
+    Wide,
+    Rescue,
 }
 
 pub(crate) fn run_with(plan: &Plan, script: Option<Script>) -> Report {
@@ -178,8 +190,12 @@ pub(crate) fn run_with(plan: &Plan, script: Option<Script>) -> Report {
 
 /// Runs worlds on all processors, one thread each; says what came of each as it ends, and returns all in the order
 /// of the plans.
-#[allow(clippy::disallowed_methods)] // Threads around worlds; inside there are none.
 pub fn run_all(plans: Vec<Plan>, each: impl Fn(&Report) + Sync) -> Vec<Report> {
+    Kind::Busy.run_all(&plans, each)
+}
+
+#[allow(clippy::disallowed_methods)] // Threads around worlds; inside there are none.
+pub(crate) fn run_in_parallel(plans: &[Plan], run: impl Fn(&Plan) -> Report + Sync) -> Vec<Report> {
     let next = AtomicUsize::new(0);
     let work = || {
         let mut done = Vec::new();
@@ -187,9 +203,7 @@ pub fn run_all(plans: Vec<Plan>, each: impl Fn(&Report) + Sync) -> Vec<Report> {
             let at = next.fetch_add(1, Ordering::Relaxed);
             plans.get(at).map(|plan| (at, plan))
         } {
-            let report = run(plan);
-            each(&report);
-            done.push((at, report));
+            done.push((at, run(plan)));
         }
         done
     };
@@ -229,17 +243,21 @@ impl World {
         if plan.disaster {
             profile.faults.clear();
         }
-        if !matches!(script, None | Some(Script::Expiry)) {
-            Running::shape(&mut profile);
+        match script {
+            None | Some(Script::Expiry) => {}
+            Some(Script::Wide | Script::Rescue) => profile.widen(&mut random),
+            Some(_) => Running::shape(&mut profile),
         }
         let mut env = Env::new(random, profile, Trace::new(plan.trace), plan.bug);
         let mut operator = None;
+        let mut rescue = None;
         match script {
             Some(Script::Filling(bug)) => operator = Some(Operator::begin(&mut env, bug)),
             Some(Script::Expiry) => env.disks = Some(DiskPlan::AMPLE),
             Some(Script::Trial(trial)) => trial.begin(&mut env),
             Some(Script::Incident(course)) => course.begin(&mut env),
-            None => {}
+            Some(Script::Rescue) => rescue = Some(Rescue::begin(&mut env)),
+            Some(Script::Wide) | None => {}
         }
         if plan.disaster {
             (env.disaster, env.truth.watching) = (true, false);
@@ -257,9 +275,8 @@ impl World {
         if plan.upgrade {
             let interval = plan.duration / (2 * founders.len() as u64);
             for (host, at) in hosts.values_mut().zip((interval..).step_by(interval as usize)) {
-                host.upgraded_at = at;
-                let (host, power) = (host.id, false);
-                env.schedule(at, Event::Crash { host, power });
+                host.is_upgraded = false;
+                env.schedule(at, Event::Upgrade { host: host.id });
             }
         }
         let mut world = World {
@@ -269,11 +286,13 @@ impl World {
             lessees: Vec::new(),
             watchers: Vec::new(),
             operator,
+            rescue,
             nemesis: Nemesis::default(),
             service: Service::default(),
             history: History::new(),
             phase: Phase::Faults,
             healed_at: 0,
+            installs: 0,
             convergence: None,
             finals: Vec::new(),
         };
@@ -306,7 +325,8 @@ impl World {
         env.schedule(2_000_000, Event::NextFault);
         env.schedule(1_000_000, Event::Administer);
         env.schedule(service::LOOK_INTERVAL, Event::CheckService);
-        env.schedule(plan.duration, Event::Heal);
+        // A slow cluster needs some rounds before the faults find anything to disturb.
+        env.schedule(plan.duration + 20 * env.profile.slowness.round(), Event::Heal);
         self.clients = clients;
         self.lessees = lessees;
         self.watchers = watchers;
@@ -318,6 +338,9 @@ impl World {
                 Some(event) => {
                     self.happen(event);
                     self.nemesis.look_after_copy(&mut self.env, &mut self.hosts);
+                    if let Some(rescue) = &mut self.rescue {
+                        rescue.look(&mut self.env, &mut self.hosts);
+                    }
                     if self.env.leases.tell(self.env.events, &mut self.history) {
                         self.env.reach(Mark::LeaseEnded);
                     }
@@ -333,12 +356,30 @@ impl World {
         let sick = sick.or(self.env.incident.map(|course| course.spared));
         self.hosts
             .values()
-            .filter(|host| host.is_alive() && Some(host.id) != sick)
+            .filter(|host| host.is_alive() && Some(host.id) != sick && !self.stays_broken(host.id))
             .map(|host| host.id)
             .collect()
     }
 
+    fn stays_broken(&self, member: MemberId) -> bool {
+        matches!(&self.phase, Phase::Outage(outage) if outage.has_broken(member))
+    }
+
+    /// Whether this is the end of an earlier fault, which would also end a part of the outage.
+    fn would_end_outage(&self, event: &Event) -> bool {
+        match event {
+            Event::Boot { host } | Event::Resume { host } | Event::DiskRecovers { host } => {
+                self.stays_broken(*host)
+            }
+            Event::Unblock { .. } => matches!(self.phase, Phase::Outage(_)),
+            _ => false,
+        }
+    }
+
     fn happen(&mut self, mut event: Event) {
+        if self.would_end_outage(&event) {
+            return;
+        }
         if let Some(operator) = &mut self.operator {
             let other = operator.handle(&mut self.env, &mut self.hosts, event);
             if operator.is_done() {
@@ -429,6 +470,7 @@ impl World {
                 }
             }
             Event::Crash { host, power } => self.crash(host, power),
+            Event::Upgrade { host } => self.upgrade(host),
             Event::Unblock { links } => env.net.unblock(&links),
             Event::Resume { host } => hosts.get_mut(&host).expect("hosts stay").resume(env),
             Event::DiskRecovers { host } => {
@@ -447,7 +489,7 @@ impl World {
             Event::Disaster(step) => disaster::go_on(env, hosts, step),
             Event::Trial(step) => trials::go_on(env, hosts, step),
             Event::Incident(step) => incidents::go_on(env, hosts, step),
-            Event::Heal => self.heal(),
+            Event::Heal => self.end_faults(),
             Event::Look => self.look(),
         }
     }
@@ -512,15 +554,31 @@ impl World {
         env.schedule(delay, Event::Boot { host: host.id });
     }
 
+    fn upgrade(&mut self, host: MemberId) {
+        // A new version would bootstrap the cluster at a feature level that the old one cannot run.
+        let mut processes = self.hosts.values().filter_map(Host::process);
+        if processes.all(|process| process.machine().cluster().uuid == 0) {
+            return self.env.schedule(LOOK_INTERVAL, Event::Upgrade { host });
+        }
+        self.hosts.get_mut(&host).expect("hosts stay").is_upgraded = true;
+        self.crash(host, false);
+    }
+
+    fn end_faults(&mut self) {
+        self.heal();
+        // Trials and incidents have judged their clients already, and a disaster has left no minority to spare.
+        if self.env.trial.is_some() || self.env.incident.is_some() || self.env.disaster {
+            self.stop_clients();
+        } else {
+            self.phase = Phase::Settling;
+        }
+        self.env.schedule(LOOK_INTERVAL, Event::Look);
+    }
+
     /// No more faults; what is broken is mended.
     fn heal(&mut self) {
         let World {
-            env,
-            hosts,
-            clients,
-            lessees,
-            nemesis,
-            ..
+            env, hosts, nemesis, ..
         } = self;
         env.note(format_args!("the world is healed"));
         env.calm = true;
@@ -538,26 +596,45 @@ impl World {
                 process.find_damage(env);
             }
         }
-        clients.iter_mut().for_each(|client| client.stopping = true);
-        lessees.iter_mut().for_each(|lessee| lessee.stopping = true);
         self.healed_at = env.now;
+    }
+
+    fn stop_clients(&mut self) {
+        self.clients.iter_mut().for_each(|client| client.stopping = true);
+        self.lessees.iter_mut().for_each(|lessee| lessee.stopping = true);
         self.phase = Phase::Converging;
-        env.schedule(LOOK_INTERVAL, Event::Look);
+    }
+
+    fn fail_with_states(&mut self, why: &str) {
+        let states: Vec<String> = self.hosts.values().map(Host::describe).collect();
+        self.env.fail(format!("{why}\n  {}", states.join("\n  ")));
     }
 
     /// Looks how far the healed world is.
     fn look(&mut self) {
-        if self.env.now > self.healed_at + CONVERGENCE_MAX {
-            let why = self
-                .disorder()
-                .unwrap_or_else(|| format!("they agree, but {:?} does not end", self.phase));
-            let states: Vec<String> = self.hosts.values().map(Host::describe).collect();
-            return self.env.fail(format!(
-                "a minute after the last fault: {why}\n  {}",
-                states.join("\n  ")
-            ));
+        let allowed = self.env.profile.allow(CONVERGENCE_MAX);
+        if self.env.now > self.healed_at + allowed && !matches!(self.phase, Phase::Outage(_)) {
+            let why = match self.phase {
+                Phase::Settling => self.unsettled().map(str::to_owned),
+                _ => self.disorder(),
+            };
+            let why = why.unwrap_or_else(|| format!("they agree, but {:?} does not end", self.phase));
+            return self.fail_with_states(&format!("{} s after the last fault: {why}", allowed / 1_000_000));
         }
         match std::mem::replace(&mut self.phase, Phase::Done) {
+            Phase::Settling if self.unsettled().is_none() => {
+                self.phase = Phase::Outage(Outage::begin(&mut self.env, &mut self.hosts));
+            }
+            Phase::Outage(mut outage) => {
+                match outage.poll(&mut self.env, &self.hosts, &mut self.clients, &mut self.history) {
+                    Ok(true) => {
+                        self.heal();
+                        self.stop_clients();
+                    }
+                    Ok(false) => self.phase = Phase::Outage(outage),
+                    Err(why) => self.fail_with_states(&why),
+                }
+            }
             Phase::Converging => match self.disorder() {
                 None if self.env.disaster => self.convergence = Some(self.env.now - self.healed_at),
                 None => self.agreed(),
@@ -569,6 +646,13 @@ impl World {
             other => self.phase = other,
         }
         self.env.schedule(LOOK_INTERVAL, Event::Look);
+    }
+
+    fn unsettled(&self) -> Option<&'static str> {
+        availability::unsettled(&self.hosts).or(self
+            .nemesis
+            .is_waiting()
+            .then_some("the administrator gets no answer"))
     }
 
     /// The members of the cluster, if there is a leader that knows them.
@@ -639,7 +723,13 @@ impl World {
     fn agreed(&mut self) {
         self.convergence = Some(self.env.now - self.healed_at);
         self.env.note(format_args!("the members agree"));
-        let asked = self.ask_each(|member| Op::put(key(0), format!("end.{member}")));
+        self.write_to_each();
+    }
+
+    fn write_to_each(&mut self) {
+        self.installs = self.env.marks.count(Mark::SnapshotInstalled);
+        let now = self.env.now;
+        let asked = self.ask_each(|member| Op::put(key(0), format!("end.{member}.{now}")));
         self.phase = Phase::Writing(asked);
     }
 
@@ -675,6 +765,12 @@ impl World {
             .iter()
             .find(|(_, outcome)| !matches!(outcome, Outcome::Ok(_)))
         {
+            // A member that gets its write back in a snapshot cannot know the outcome (FW4).
+            if matches!(outcome, Outcome::Unknown)
+                && self.env.marks.count(Mark::SnapshotInstalled) > self.installs
+            {
+                return self.write_to_each();
+            }
             return self.env.fail(format!(
                 "a write to member {member} of the healed cluster: {outcome:?}"
             ));

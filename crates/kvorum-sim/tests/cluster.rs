@@ -5,10 +5,12 @@
 
 mod forks;
 mod full_disks;
+mod wide;
 
+use std::ops::Range;
 use std::sync::OnceLock;
 
-use kvorum_sim::{Bug, Incident, Mark, Marks, Plan, Report, Trial, run, run_all};
+use kvorum_sim::{Bug, Incident, Kind, Mark, Marks, Plan, Report, Trial, run, run_all};
 
 /// A seed whose world has many members, snapshots and restarts.
 const TWICE: u64 = 3;
@@ -62,32 +64,33 @@ fn a_same_seed_same_trace() {
     determinism().as_ref().unwrap();
 }
 
-#[test]
-fn b_three_worlds_heal() {
+/// Runs these worlds, of which none may fail.
+fn heal(kind: Kind, seeds: Range<u64>) -> Vec<Report> {
     require_determinism();
-    for report in run_all((FIRST_SEED..FIRST_SEED + 3).map(Plan::new).collect(), |_| {}) {
-        assert_eq!(report.failure, None, "seed {}", report.seed);
-    }
+    let plans: Vec<Plan> = seeds.map(|seed| kind.plan(seed)).collect();
+    let reports = kind.run_all(&plans, |report| println!("{}", report.summary()));
+    let failed = reports.iter().filter(|report| report.failure.is_some());
+    let failures: Vec<String> = failed.map(Report::summary).collect();
+    assert!(
+        failures.is_empty(),
+        "replay one with KVORUM_SIM_KIND={} KVORUM_SIM_SEED=n:\n{}",
+        kind.name(),
+        failures.join("\n")
+    );
+    reports
+}
+
+#[test]
+fn b_first_busy_world_heals() {
+    heal(Kind::Busy, FIRST_SEED..FIRST_SEED + 1);
 }
 
 #[test]
 #[ignore = "a long round: .ci/run long"]
-fn b_forty_worlds_heal_and_every_mark_is_reached() {
-    require_determinism();
-    let seeds = FIRST_SEED..FIRST_SEED + kvorum_testkit::count_from("KVORUM_SIM_SEEDS", 40);
-    let reports = run_all(seeds.map(Plan::new).collect(), |report| {
-        println!("{}", report.summary())
-    });
-    let failed: Vec<String> = reports
-        .iter()
-        .filter(|report| report.failure.is_some())
-        .map(Report::summary)
-        .collect();
-    assert!(
-        failed.is_empty(),
-        "replay one with KVORUM_SIM_SEED=n:\n{}",
-        failed.join("\n")
-    );
+fn b_many_worlds_heal_and_every_mark_is_reached() {
+    let busy_worlds = kvorum_testkit::count_from("KVORUM_SIM_SEEDS", 15);
+    let mut reports = heal(Kind::Busy, FIRST_SEED..FIRST_SEED + busy_worlds);
+    reports.extend(heal(Kind::Wide, FIRST_SEED..FIRST_SEED + 8 * busy_worlds));
     let mut marks = Marks::default();
     reports.iter().for_each(|report| marks.add(&report.marks));
     let missing = marks.missing().into_iter();

@@ -1,0 +1,205 @@
+//! What clients get from a cluster with a broken minority.
+//!
+//! After the faults, the clients go on. The cluster must settle under their load. Then a minority breaks and stays broken.
+//! Each other member that reaches the leader must answer a read and a write, and the elections must not waste terms.
+
+use std::collections::BTreeMap;
+
+use kvorum_check::{History, Op, OpId, Outcome};
+use kvorum_raft::{MemberId, Micros, Term};
+
+use crate::clients::{Client, key};
+use crate::env::Env;
+use crate::host::Host;
+use crate::nemesis;
+
+type Hosts = BTreeMap<MemberId, Host>;
+
+/// The time for all answers in a fast world.
+const PATIENCE: Micros = 20_000_000;
+/// The terms that may pass from the break to the last answer.
+const TERMS_MAX: Term = 12;
+
+#[derive(Clone, Copy, Debug)]
+enum Defect {
+    Down,
+    Paused,
+    SlowDisk,
+    FullDisk,
+    ReceivesNothing,
+    SendsNothing,
+    SomeLinksCut,
+}
+
+impl Defect {
+    fn draw(env: &mut Env) -> Defect {
+        let mut choices = vec![Defect::Down, Defect::Paused, Defect::SlowDisk, Defect::FullDisk];
+        // Without pre-vote, a partly connected member deposes every leader. That is the known price of the setting.
+        if env.profile.pre_vote {
+            choices.extend([
+                Defect::ReceivesNothing,
+                Defect::SendsNothing,
+                Defect::SomeLinksCut,
+            ]);
+        }
+        *env.random.pick(&choices)
+    }
+
+    fn inflict(self, env: &mut Env, host: &mut Host, others: &[MemberId]) {
+        let id = host.id;
+        let inward = others.iter().map(|&other| (other, id));
+        let outward = others.iter().map(|&other| (id, other));
+        match self {
+            Defect::Down => host.crash(env, false),
+            Defect::Paused => host.pause(env),
+            Defect::SlowDisk => {
+                host.disk_delay = env.profile.election_timeout * env.random.pick(&[1, 3, 40]) / 2
+            }
+            Defect::FullDisk => host.disk_capacity = host.process().map(|process| process.disk.used()),
+            Defect::ReceivesNothing => env.net.block(&inward.collect::<Vec<_>>()),
+            Defect::SendsNothing => env.net.block(&outward.collect::<Vec<_>>()),
+            Defect::SomeLinksCut => {
+                let links: Vec<_> = inward.chain(outward).filter(|_| env.random.one_in(3)).collect();
+                env.net.block(&links);
+            }
+        }
+        host.apply_disk_weather();
+    }
+}
+
+/// A request that is repeated until its member answers it.
+#[derive(Debug)]
+struct Probe {
+    member: MemberId,
+    is_write: bool,
+    attempt: Option<OpId>,
+}
+
+impl Probe {
+    /// Whether it is answered. Otherwise an attempt is under way afterwards.
+    fn poll(&mut self, env: &mut Env, clients: &mut Vec<Client>, history: &mut History) -> bool {
+        match self.attempt.map(|id| &history.records()[id.position()]) {
+            Some(record) if record.completed.is_none() => return false,
+            Some(record) if matches!(record.outcome, Outcome::Ok(_)) => return true,
+            _ => {}
+        }
+        let op = match self.is_write {
+            true => Op::put(key(2), format!("probe.{}", clients.len())),
+            false => Op::get(key(2)),
+        };
+        let mut client = Client::of(clients.len(), self.member);
+        self.attempt = Some(client.perform(env, history, op));
+        clients.push(client);
+        false
+    }
+}
+
+/// Why the healed cluster is not ready for the loss of a minority.
+pub(crate) fn unsettled(hosts: &Hosts) -> Option<&'static str> {
+    let Some(configuration) = nemesis::configuration(hosts) else {
+        return Some("nobody leads");
+    };
+    if !nemesis::is_settled(hosts, &configuration) || !configuration.learners.is_empty() {
+        return Some("the membership does not settle");
+    }
+    let mut members = configuration.voters.iter().map(|id| &hosts[id]);
+    if members
+        .clone()
+        .filter_map(Host::process)
+        .all(|process| process.machine().cluster().uuid == 0)
+    {
+        return Some("the cluster has no UUID");
+    }
+    if !members.all(Host::is_healthy) {
+        return Some("a member does not recover");
+    }
+    (!nemesis::all_know_each_other(hosts, &configuration)).then_some("a member lacks the address of another")
+}
+
+/// A minority that stays broken, and the answers that the other members still owe.
+#[derive(Debug)]
+pub(crate) struct Outage {
+    broken: BTreeMap<MemberId, Defect>,
+    probes: Vec<Probe>,
+    began_at: Micros,
+    first_term: Term,
+}
+
+impl Outage {
+    /// Breaks the largest minority of a settled cluster, usually with its leader.
+    pub(crate) fn begin(env: &mut Env, hosts: &mut Hosts) -> Outage {
+        let configuration = nemesis::configuration(hosts).expect("a settled cluster has a leader");
+        let mut healthy: Vec<MemberId> = configuration.members().into_iter().collect();
+        let first_term = leading_term(hosts);
+        let mut leader = nemesis::leader(hosts).filter(|_| !env.random.one_in(3));
+        let mut broken = BTreeMap::new();
+        for _ in 0..(healthy.len() - 1) / 2 {
+            let victim = leader.take().unwrap_or(*env.random.pick(&healthy));
+            healthy.retain(|id| *id != victim);
+            let defect = Defect::draw(env);
+            defect.inflict(env, hosts.get_mut(&victim).expect("it is a member"), &healthy);
+            broken.insert(victim, defect);
+        }
+        env.note(format_args!("a minority stays broken: {broken:?}"));
+        let probes_of = |member| {
+            [false, true].map(|is_write| Probe {
+                member,
+                is_write,
+                attempt: None,
+            })
+        };
+        Outage {
+            broken,
+            probes: healthy.into_iter().flat_map(probes_of).collect(),
+            began_at: env.now,
+            first_term,
+        }
+    }
+
+    pub(crate) fn has_broken(&self, member: MemberId) -> bool {
+        self.broken.contains_key(&member)
+    }
+
+    /// Sends the probes that are due, and returns whether all are answered.
+    ///
+    /// # Errors
+    /// The answers take too long, or the elections too many terms.
+    pub(crate) fn poll(
+        &mut self,
+        env: &mut Env,
+        hosts: &Hosts,
+        clients: &mut Vec<Client>,
+        history: &mut History,
+    ) -> Result<bool, String> {
+        // An earlier answer would say nothing about the elections that the defects cause.
+        if env.now < self.began_at + 4 * (env.profile.election_timeout + env.profile.slowness.round()) {
+            return Ok(false);
+        }
+        self.probes.retain_mut(|probe| !probe.poll(env, clients, history));
+        let Outage { broken, probes, .. } = &*self;
+        let terms = leading_term(hosts).saturating_sub(self.first_term);
+        if terms > TERMS_MAX && env.profile.pre_vote {
+            return Err(format!("the elections take {terms} terms beside {broken:?}"));
+        }
+        if env.now > self.began_at + env.profile.allow(PATIENCE) {
+            return Err(format!(
+                "healthy members do not answer beside {broken:?}: {probes:?}"
+            ));
+        }
+        // A leader rightly stays while it reaches a quorum, although the members beyond that cannot serve.
+        let is_cut_off = |member| {
+            let leadership = nemesis::leader(hosts).zip(nemesis::configuration(hosts));
+            leadership.is_some_and(|(leader, configuration)| {
+                let is_reached = |id| !env.net.is_cut(leader, id);
+                !is_reached(member) && configuration.has_quorum(is_reached)
+            })
+        };
+        Ok(probes.iter().all(|probe| is_cut_off(probe.member)))
+    }
+}
+
+/// The leader's term, or 0 without a leader.
+fn leading_term(hosts: &Hosts) -> Term {
+    let leader = nemesis::leader(hosts).and_then(|id| hosts[&id].process());
+    leader.map_or(0, |process| process.node().raft().term())
+}
