@@ -19,7 +19,7 @@ pub fn count_from(variable: &str, usual: u64) -> u64 {
     number(variable).unwrap_or_else(|| scaled(usual))
 }
 
-fn number(variable: &str) -> Option<u64> {
+pub(crate) fn number(variable: &str) -> Option<u64> {
     let text = std::env::var(variable).ok().filter(|text| !text.is_empty())?;
     match text.parse() {
         Ok(number) => Some(number),

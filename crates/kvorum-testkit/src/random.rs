@@ -1,3 +1,16 @@
+use std::sync::LazyLock;
+
+use crate::counts::number;
+
+/// `KVORUM_TEST_SALT` gives every seed of a process another sequence, so that any test can run with fresh seeds.
+static SALT: LazyLock<u64> = LazyLock::new(|| {
+    number("KVORUM_TEST_SALT").map_or(0, |salt| {
+        // `tools/seeds/run` recognizes a seeded test by this line.
+        eprintln!("random numbers are salted with {salt}");
+        Random(salt).next()
+    })
+});
+
 /// Random numbers that follow from a seed, the same on every machine (SplitMix64: Steele, Lea, Flood, *Fast splittable
 /// pseudorandom number generators*, 2014).
 #[derive(Clone, Debug)]
@@ -6,7 +19,7 @@ pub struct Random(u64);
 impl Random {
     /// The sequence of a seed. The sequences of different seeds have nothing in common.
     pub fn new(seed: u64) -> Self {
-        Random(seed)
+        Random(seed ^ *SALT)
     }
 
     /// Any number.
