@@ -475,6 +475,11 @@ impl Nemesis {
                 self.successors.push(new);
                 self.start_joiner(env, hosts, new);
             }
+            (AdminRequest::Remove(id), Ok(_)) if !env.calm && env.random.one_in(2) => {
+                // The operator switches the machine off at once, and its last messages are lost.
+                partition(env, links_between(&[id], &running(hosts), true));
+                crash(env, id, true);
+            }
             (AdminRequest::Promote(id), Ok(_)) => self.promoted.push(id),
             (AdminRequest::Transfer(_), Ok(_)) => env.reach(Mark::LeadershipTransferred),
             _ => {}

@@ -195,6 +195,10 @@ impl Profile {
                 .map(|_| *random.pick(&self.faults))
                 .collect();
         }
+        if random.one_in(4) {
+            // A cluster shrinks to one member only after several changes.
+            self.faults.extend(vec![Fault::Membership; self.faults.len()]);
+        }
         self.fit_load();
     }
 

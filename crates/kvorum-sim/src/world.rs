@@ -582,6 +582,8 @@ impl World {
         } = self;
         env.note(format_args!("the world is healed"));
         env.calm = true;
+        // Connections keep their order. Reordering limits a pipeline to about one append in each round trip.
+        env.profile.fifo = true;
         nemesis.end_copy(env, hosts, None);
         env.net.unblock_all();
         env.net.bad_weather = false;
