@@ -381,7 +381,7 @@ impl Env {
             }
         }
         let mut delay = self.link_delay();
-        if frame.is_of_transfer() {
+        if frame.is_of_transfer() && self.trial.is_some_and(|trial| [from, to].contains(&trial.sick)) {
             delay += self.net.transfer_delay;
         }
         if matches!(frame, Frame::Forward { .. }) {

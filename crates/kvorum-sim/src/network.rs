@@ -88,7 +88,7 @@ pub(crate) struct Network {
     blocked: BTreeMap<(MemberId, MemberId), u32>,
     pub bad_weather: bool,
     pub lanes: Lanes,
-    /// What each frame of a snapshot's transfer takes longer than others.
+    /// What each frame of a transfer to the sick member of a trial takes longer than others.
     pub transfer_delay: Micros,
     /// When the last frame of a link arrives, where order is kept.
     last_arrival: BTreeMap<(MemberId, MemberId), Micros>,

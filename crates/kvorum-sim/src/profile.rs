@@ -202,7 +202,7 @@ impl Profile {
         self.fit_load();
     }
 
-    /// Keeps the load below what the slowest follower can receive. Otherwise it would rightly never catch up.
+    /// Keeps the load below what the leader can write and the slowest follower can receive. Otherwise queues rightly grow for ever.
     fn fit_load(&mut self) {
         let entry_bytes = 100 + self.value_bytes_max * 2 / 3;
         let round = self.slowness.round() + 4 * (self.link + self.disk);
@@ -211,10 +211,17 @@ impl Profile {
             self.limits.window_messages *= 2;
             self.limits.window_bytes *= 2;
         }
+        let batch_entries = (self.limits.batch_bytes_max as u64 / entry_bytes).max(1);
+        let batch_time = 2 * self.slowness.sync.time / batch_entries;
+        self.limits.log_writes_open_max = self
+            .limits
+            .log_writes_open_max
+            .max(batch_time / ENTRY_TIME_MAX / 2);
+        let log_time = batch_time / self.limits.log_writes_open_max;
         let lane_time = entry_bytes * self.slowness.kibibyte.time / 1024;
         self.think = self
             .think
-            .max(self.clients * (entry_time(&self.limits) + lane_time));
+            .max(self.clients * (entry_time(&self.limits) + log_time + lane_time));
     }
 
     /// The time that this world gets for what a fast one must do within `usual`.
