@@ -123,7 +123,7 @@ impl Process {
     /// The process begins to look for its peers.
     pub(crate) fn begin_connections(&mut self, env: &mut Env) {
         self.net.led_at = env.now;
-        let cluster = self.node.cluster_with_leaving();
+        let cluster = self.node().cluster_with_leaving();
         self.learn_cluster(env, &cluster);
         self.greet(env);
         self.after(env, LOOK_INTERVAL, ProcessEvent::Connections);

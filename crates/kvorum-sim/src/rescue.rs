@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use kvorum_node::recovery::sole_voter_write_at;
+use kvorum_node::recovery::{is_removal_final, sole_voter_write_at};
 use kvorum_raft::{MemberId, Micros};
 use kvorum_wal::disk::Fault as DiskFault;
 
@@ -91,6 +91,7 @@ impl Rescue {
             && raft.last().index > raft.commit()
             && (has_member_change || !self.needs_member_change)
             && raft.latest_configuration().contains(host.member)
+            && !is_removal_final(raft, &process.machine().cluster())
             && raft.term_at(env.truth.last()) == Some(env.truth.last_term())
             && process.machine().cluster().uuid != 0
     }

@@ -80,14 +80,9 @@ impl Process {
         )
     }
 
-    fn syncs(&mut self) -> u64 {
-        let stats = self.replica.log.wal().stats();
-        stats.batch_syncs + stats.other_syncs
-    }
-
     /// The time of the syncs that the disk has seen beyond the first `paid_syncs`.
-    fn unpaid_time(&mut self, env: &Env, paid_syncs: u64) -> Micros {
-        self.syncs().saturating_sub(paid_syncs) * env.profile.slowness.sync.of(self.host)
+    fn unpaid_time(&self, env: &Env, paid_syncs: u64) -> Micros {
+        self.disk.syncs().saturating_sub(paid_syncs) * env.profile.slowness.sync.of(self.host)
     }
 
     fn taken_bytes(&self) -> usize {
@@ -101,7 +96,7 @@ impl Process {
     /// What the writer took is written now.
     pub(crate) fn log_done(&mut self, env: &mut Env) {
         self.limit_log();
-        let paid_syncs = self.syncs() + self.prepaid_syncs();
+        let paid_syncs = self.disk.syncs() + self.prepaid_syncs();
         let mut persists = VecDeque::new();
         let mut result = Ok(());
         while let Some(work) = self.log_taken.pop_front() {
