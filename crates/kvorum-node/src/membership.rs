@@ -9,6 +9,7 @@ use rustc_hash::FxHashMap;
 use self::leaving::Leaving;
 use crate::interface::{AdminError, AdminReply, AdminRequest, Effect};
 use crate::node::{Context, Node};
+use crate::readiness::Readiness;
 
 mod checks;
 mod leaving;
@@ -419,7 +420,8 @@ impl Node {
             },
             ..self.options.record.clone()
         };
-        self.introduced |= known == Some(&record);
+        // A stale state may be followed by the address of an earlier start, which would then count as an operator's.
+        self.introduced |= known == Some(&record) && self.readiness() == Readiness::Ready;
         self.is_published |= known == Some(&record) && self.raft.leader() != 0;
         if known != Some(&record) && self.raft.leader() != 0 && context.now >= self.introduce_again_at {
             self.introduce_again_at = context.now + 2 * self.options.raft.election_timeout;

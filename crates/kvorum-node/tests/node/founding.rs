@@ -8,7 +8,7 @@ use kvorum_node::{
     AdminError, AdminReply, AdminRequest, ApplyReport, Effect, Input, Node, Options, Proposal, Readiness,
     WriteFailure,
 };
-use kvorum_raft::{ConfigEntry, EntryKind, LogId, Micros, Raft, Restored, founders_entry};
+use kvorum_raft::{ConfigEntry, Entry, EntryKind, LogId, Micros, Raft, Restored, founders_entry};
 
 use crate::common::options;
 
@@ -33,8 +33,13 @@ impl Alone {
 
     /// It leads a cluster of which so much is known.
     fn starts(history_ms: u64, keeps_addresses: bool, cluster: ClusterState) -> Alone {
+        Alone::replays(history_ms, keeps_addresses, cluster, vec![founders_entry([1])])
+    }
+
+    /// Like [`Alone::starts`], with a log that is not applied yet.
+    fn replays(history_ms: u64, keeps_addresses: bool, cluster: ClusterState, entries: Vec<Entry>) -> Alone {
         let mut restored = Restored {
-            entries: vec![founders_entry([1])],
+            entries,
             ..Restored::default()
         };
         restored.hard_state.term = 1;
@@ -110,7 +115,7 @@ impl Alone {
         }
     }
 
-    fn apply(&mut self, entries: Vec<kvorum_raft::Entry>) -> ApplyReport {
+    fn apply(&mut self, entries: Vec<Entry>) -> ApplyReport {
         let mut changed = false;
         for entry in &entries {
             let data = match entry.kind {
@@ -270,6 +275,24 @@ fn addresses_that_the_cluster_knows_may_stay() {
         _ => None,
     });
     assert_eq!(said, Some(Vec::new()));
+}
+
+/// The store still has the first address, and only the log has the move away from it.
+#[test]
+fn member_that_returns_to_an_earlier_address_publishes_it_again() {
+    let cluster = Alone::new(HISTORY_MS).cluster;
+    let moved = MemberRecord {
+        peer_addresses: vec!["moved:1".into()],
+        ..cluster.members[&1].clone()
+    };
+    let publication = Entry {
+        term: 1,
+        index: 2,
+        kind: EntryKind::Command,
+        data: LogEntry::new(Origin::default(), Command::PublishMember(moved).into()).encode(),
+    };
+    let alone = Alone::replays(HISTORY_MS, false, cluster, vec![founders_entry([1]), publication]);
+    assert_eq!(alone.cluster.members[&1].peer_addresses, ["told:1"]);
 }
 
 /// Once, on a copy-on-write file system without a free block, callers of writes that need no space waited for their
