@@ -521,7 +521,11 @@ impl Env {
     pub(crate) fn patience(&mut self, timeouts_min: u64) -> Micros {
         match self.incident {
             Some(_) => incidents::PATIENCE,
-            None => self.profile.wait_unit() * self.random.between(timeouts_min, 6),
+            // A write that begins a segment of the log needs several syncs, on the leader and on a follower.
+            None => {
+                self.profile.wait_unit() * self.random.between(timeouts_min, 6)
+                    + 12 * self.profile.slowness.sync.time
+            }
         }
     }
 

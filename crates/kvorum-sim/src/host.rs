@@ -238,6 +238,15 @@ impl Host {
         self.id >= HOSTS_APART
     }
 
+    /// Whether it runs, or may run again, without the UUID of its cluster.
+    pub(crate) fn lacks_uuid(&self) -> bool {
+        match &self.state {
+            State::Running(process) => process.net.links.own().cluster_uuid == 0,
+            State::Down(_) => self.cluster_uuid == 0,
+            State::Destroyed | State::Removed => false,
+        }
+    }
+
     pub(crate) fn is_destroyed(&self) -> bool {
         matches!(self.state, State::Destroyed)
     }

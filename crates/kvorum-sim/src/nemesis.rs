@@ -186,12 +186,17 @@ impl Nemesis {
             .into_iter()
             .find(|id| hosts[id].is_destroyed());
         if let Some(old) = lost {
+            // The server always gives a replacement an address.
+            let new = MemberRecord {
+                peer_addresses: vec![env.net.fresh_address()],
+                ..MemberRecord::default()
+            };
             return self.ask(
                 env,
                 hosts,
                 AdminRequest::Replace {
                     old,
-                    new: MemberRecord::default(),
+                    new,
                     force: true,
                 },
             );
@@ -304,7 +309,8 @@ impl Nemesis {
             .get_mut(&victim)
             .expect("it is a member")
             .move_to(env, address);
-        if env.random.one_in(2) {
+        // Only the UUID tells the clusters apart, and a member that was removed early may never have received it.
+        if env.random.one_in(2) && !hosts.values().any(Host::lacks_uuid) {
             env.settle_stranger(left, victim);
         } else {
             self.free.push(left);
