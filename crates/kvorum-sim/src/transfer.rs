@@ -161,6 +161,7 @@ impl Process {
         else {
             return;
         };
+        out.tries.resumes_at(chunk);
         match chunk {
             0 => out.reader.restart(),
             chunk => out.reader.resume(chunk),
