@@ -72,7 +72,9 @@ impl Node {
             return context.admin_done(id, Err(AdminError::Busy));
         }
         // Version 0.6.0 could force a member that was being removed. It has no record, so new members would not find it.
-        if self.cluster.removed.contains(&self.id()) && self.raft.latest_configuration().is_sole_voter(self.id()) {
+        if self.cluster.removed.contains(&self.id())
+            && self.raft.latest_configuration().is_sole_voter(self.id())
+        {
             let why = "this member was forced during its own removal, so its cluster cannot grow; stop it, and \
                        run `kvorum restore` with its data directory as the source";
             return context.admin_done(id, Err(AdminError::Invalid(why.to_owned())));

@@ -362,3 +362,18 @@ fn new_member_without_a_leader_serves_no_reads_from_its_empty_store() {
         assert_eq!(node.readiness(), expected);
     }
 }
+
+#[test]
+fn sole_voter_that_has_removed_itself_adds_no_member() {
+    let cluster = ClusterState {
+        removed: [1].into(),
+        ..ClusterState::default()
+    };
+    let mut alone = Alone::starts(HISTORY_MS, true, cluster);
+    alone.step(Input::Admin {
+        id: 1,
+        request: AdminRequest::AddLearner(MemberRecord::default()),
+        deadline: Micros::MAX,
+    });
+    assert!(matches!(&alone.answered[..], [Err(AdminError::Invalid(why))] if why.contains("kvorum restore")));
+}
