@@ -11,7 +11,7 @@ use kvorum_raft::{MemberId, Micros, Term};
 use crate::clients::{Client, key};
 use crate::env::Env;
 use crate::host::Host;
-use crate::nemesis;
+use crate::{nemesis, service};
 
 type Hosts = BTreeMap<MemberId, Host>;
 
@@ -101,6 +101,9 @@ pub(crate) fn unsettled(hosts: &Hosts) -> Option<&'static str> {
     };
     if !nemesis::is_settled(hosts, &configuration) || !configuration.learners.is_empty() {
         return Some("the membership does not settle");
+    }
+    if !service::is_served(hosts) {
+        return Some("the leader commits nothing");
     }
     let mut members = configuration.voters.iter().map(|id| &hosts[id]);
     if members

@@ -10,6 +10,7 @@ use crate::host::Host;
 use crate::nemesis;
 use crate::network::HostId;
 use crate::process::Process;
+use crate::profile::Profile;
 
 /// Between two looks.
 pub(crate) const LOOK_INTERVAL: Micros = 250_000;
@@ -47,7 +48,8 @@ impl Service {
             self.had_space_at = env.now;
         }
         let states = || hosts.values().map(|host| format!("\n  {}", host.describe()));
-        let patience = env.profile.allow(PATIENCE) * if env.profile.loss > 0 { 2 } else { 1 };
+        let patience = env.profile.allow(PATIENCE) * if env.profile.loss > 0 { 2 } else { 1 }
+            + time_for_split_votes(&env.profile);
         if self.could_serve(env.now, hosts, self.served_at + patience, patience) {
             let (seconds, states) = (patience / 1_000_000, states().collect::<String>());
             env.fail(format!(
@@ -74,6 +76,18 @@ impl Service {
     }
 }
 
+/// If a candidate needs a large part of a timeout to write and send its request, others often campaign meanwhile. Votes then
+/// split by chance, until the elections have grown to eight timeouts of up to T_max (EL19). This allows three of those.
+fn time_for_split_votes(profile: &Profile) -> Micros {
+    let request_time = 2 * profile.slowness.sync.time + profile.slowness.latency;
+    let longest_election = 8 * 2 * profile.election_timeout;
+    if request_time > profile.election_timeout / 4 {
+        3 * longest_election
+    } else {
+        0
+    }
+}
+
 /// A member that cannot take part says so.
 fn look_for_silence(env: &mut Env, hosts: &BTreeMap<HostId, Host>) {
     for host in hosts.values().filter(|host| !host.paused) {
@@ -95,7 +109,7 @@ fn newest_configuration(hosts: &BTreeMap<MemberId, Host>) -> Option<Configuratio
     nemesis::configuration(hosts).or_else(|| Some(newest?.node().raft().latest_configuration().clone()))
 }
 
-fn is_served(hosts: &BTreeMap<MemberId, Host>) -> bool {
+pub(crate) fn is_served(hosts: &BTreeMap<MemberId, Host>) -> bool {
     let commits = |process: &Process| {
         let raft = process.node().raft();
         let status = raft.status();

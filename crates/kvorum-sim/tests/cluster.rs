@@ -108,14 +108,15 @@ fn b_many_worlds_heal_and_every_mark_is_reached() {
 /// The world at which the search for a bug begins, to save time. Any number is right; the test prints the best one.
 fn likely_world(bug: Bug) -> u64 {
     match bug {
-        Bug::UnknownReportedAsNotApplied | Bug::ForwardCalledUnsent | Bug::BootNotFresh => 2,
-        Bug::InstallRecordLost | Bug::MembersNotTold => 3,
+        Bug::ForwardCalledUnsent | Bug::BootNotFresh => 2,
+        Bug::InstallRecordLost | Bug::UnknownReportedAsNotApplied => 3,
         Bug::RestartedEmpty | Bug::CommitMarkTooHigh => 4,
-        Bug::FirstAddressKept | Bug::LearnerForgotten => 8,
-        Bug::Silent => 9,
-        Bug::OneAnswerEnds => 11,
+        Bug::FirstAddressKept => 8,
+        Bug::LearnerForgotten | Bug::Silent => 10,
         Bug::FullDiskNotTold => 13,
         Bug::CopyTaken => 14,
+        Bug::OneAnswerEnds => 17,
+        Bug::MembersNotTold => 24,
         _ => 1,
     }
 }

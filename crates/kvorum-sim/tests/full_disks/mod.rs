@@ -44,7 +44,7 @@ fn a_seed_fills_the_disks_in_the_same_way_each_time() {
 fn planted_bugs_of_full_disks_are_found() {
     // The search begins at a likely world, to save time. Any multiple of three is right.
     for (bug, likely_world, symptom) in [
-        (SpaceBug::FullStoreIsFatal, 42, "cannot apply: store: no space"),
+        (SpaceBug::FullStoreIsFatal, 87, "cannot apply: store: no space"),
         (SpaceBug::StartRollsBack, 3, "needs disk space for its start"),
         // The member never finishes the deletion, and is restarted until its log is full, too.
         (SpaceBug::DeletionsUnchecked, 51, "no space for the log"),
