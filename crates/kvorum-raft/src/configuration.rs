@@ -39,6 +39,11 @@ impl Configuration {
         self.is_voter(id) || self.learners.contains(&id)
     }
 
+    /// Whether `id` is in it, or was once.
+    pub fn has_added(&self, id: MemberId) -> bool {
+        self.contains(id) || self.removed.contains(&id)
+    }
+
     /// Whether `id` alone decides everything (SM1).
     pub fn is_sole_voter(&self, id: MemberId) -> bool {
         !self.is_joint() && self.voters.len() == 1 && self.voters.contains(&id)

@@ -416,10 +416,10 @@ impl Process {
         }
     }
 
-    /// A joiner calls the cluster until it has a log: so the others learn where it is, even if another address was
+    /// A joiner calls the cluster until its log names it: so the others learn where it is, even if another address was
     /// announced for it. So does a member whose store, which has the addresses of the others, did not open.
     pub(crate) fn greet(&mut self, env: &mut Env) {
-        if !self.node().raft().latest_configuration().is_empty() && self.rot != Rot::Unreadable {
+        if self.node().raft().latest_configuration().has_added(self.id) && self.rot != Rot::Unreadable {
             return;
         }
         for address in env.net.addresses_but(self.host) {

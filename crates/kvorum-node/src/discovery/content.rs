@@ -26,7 +26,7 @@ impl Content {
     pub fn of(status: &NodeStatus) -> Content {
         // A member that joins has the earlier writes once it has the entry that added it.
         let configuration = &status.configuration;
-        let was_added = configuration.contains(status.id) || configuration.removed.contains(&status.id);
+        let was_added = configuration.has_added(status.id);
         // An initial member writes the first entry by itself.
         let has_begun = status.last.index > 1 || status.revision > 1;
         Content {

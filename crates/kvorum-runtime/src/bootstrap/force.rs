@@ -107,9 +107,7 @@ fn force(options: &MemberOptions, context: &mut StartContext<'_>) -> Result<Opti
         return Ok(None);
     }
     let has_state = Content::of(&replica.node.status()).has_state;
-    let was_added =
-        configuration.contains(identity.member) || configuration.removed.contains(&identity.member);
-    if damage.is_some() || !has_state || !was_added {
+    if damage.is_some() || !has_state || !configuration.has_added(identity.member) {
         return Ok(Some(
             "this member has no usable copy of the cluster's data".to_owned(),
         ));

@@ -73,13 +73,17 @@ pub(crate) fn warn_if_apart(options: &MemberOptions, identity: &Identity, config
     }
 }
 
-/// Sends Hellos to `addresses` until this member has received the cluster's configuration. Each Hello carries this
-/// member's real address, so that the peers can connect even if `member add` was given a wrong address.
+/// Sends Hellos to `addresses` until this member's log has the entry that has added it. Each Hello carries this
+/// member's real address, so that the peers can connect even if `member add` was given a wrong address. An earlier
+/// part of the log is not enough, because it may name only members that are gone.
 ///
 /// A member whose store did not open has lost the addresses of its peers, and greets until the store is rebuilt.
 async fn greet(net: PeerNet, addresses: Vec<String>, rebuilder: Rebuilder) {
     let (mut backoff, mut refusals) = (Backoff::default(), BTreeMap::new());
-    let is_lost = || net.shared.replica.status().configuration.is_empty() || rebuilder.is_damaged();
+    let is_lost = || {
+        let status = net.shared.replica.status();
+        !status.configuration.has_added(status.id) || rebuilder.is_damaged()
+    };
     while is_lost() && !addresses.is_empty() {
         for address in &addresses {
             let hello = net.hello(0);
