@@ -30,6 +30,19 @@ pub(crate) enum LogWork {
     Purge(SnapshotMeta),
 }
 
+/// The newest purge before the next snapshot.
+fn newest_purge<'a>(queue: impl Iterator<Item = &'a LogWork>) -> Option<&'a SnapshotMeta> {
+    let mut newest = None;
+    for work in queue {
+        match work {
+            LogWork::Persist(persist) if persist.snapshot.is_some() => break,
+            LogWork::Persist(_) => {}
+            LogWork::Purge(base) => newest = Some(base),
+        }
+    }
+    newest
+}
+
 /// Work for the applier.
 #[derive(Debug)]
 pub(crate) enum ApplyWork {
@@ -102,6 +115,8 @@ impl Process {
         while let Some(work) = self.log_taken.pop_front() {
             match work {
                 LogWork::Persist(persist) => persists.push_back(persist),
+                // As in the server, a later purge stands in for this one.
+                LogWork::Purge(_) if newest_purge(self.log_taken.iter()).is_some() => {}
                 LogWork::Purge(meta) => {
                     result = self.write_log(env, &mut persists, paid_syncs);
                     if result.is_ok() {
@@ -245,15 +260,7 @@ impl Process {
             return;
         }
         self.limit_log();
-        let mut newest = None;
-        for work in self.log_taken.iter().chain(&self.log) {
-            match work {
-                LogWork::Persist(persist) if persist.snapshot.is_some() => break,
-                LogWork::Persist(_) => {}
-                LogWork::Purge(base) => newest = Some(base),
-            }
-        }
-        if let Some(base) = newest
+        if let Some(base) = newest_purge(self.log_taken.iter().chain(&self.log))
             && let Err(error) = self.replica.log.purge(base)
         {
             env.fail(format!("member {}: the log fails: {error}", self.id));

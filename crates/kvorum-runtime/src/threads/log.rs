@@ -59,6 +59,11 @@ impl WorkQueue<'_> {
         if blocked.iter().any(|persist| persist.snapshot.is_some()) {
             return None;
         }
+        self.newest_purge()
+    }
+
+    /// The newest received purge before the next snapshot.
+    fn newest_purge(&self) -> Option<&SnapshotMeta> {
         let mut newest = None;
         for work in &self.received {
             match work {
@@ -134,6 +139,8 @@ impl<D: Disk> LogWriter<'_, D> {
             while let Some(item) = self.work.received.pop_front() {
                 match item {
                     LogWork::Persist(persist) => persists.push_back(persist),
+                    // Each purge takes a sync and ends a batch, so a slow disk would fall ever further behind them.
+                    LogWork::Purge(_) if self.work.newest_purge().is_some() => {}
                     LogWork::Purge(base) if persists.is_empty() => {
                         fatal_to_replica(self.log.purge(&base), self.inbox)?
                     }
