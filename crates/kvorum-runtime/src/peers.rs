@@ -151,6 +151,11 @@ impl PeerNet {
         named
     }
 
+    /// Whether this member has the address of any other.
+    pub(super) fn knows_a_peer(&self) -> bool {
+        !self.shared.links().peers(clock::now()).is_empty()
+    }
+
     /// Records the peer addresses in another member's Hello, and updates the connections.
     pub(super) fn meet(&self, hello: &Hello) {
         let mut links = self.shared.links();

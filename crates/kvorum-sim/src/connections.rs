@@ -344,6 +344,17 @@ impl Process {
             .conclusion(now, self.node().raft().latest_configuration())?
         {
             Conclusion::Removed => Some(End::Removed),
+            // Nobody calls a removed member, so it rightly stops if strangers have taken the addresses that it knows.
+            Conclusion::OtherCluster(_)
+                if self
+                    .node()
+                    .raft()
+                    .latest_configuration()
+                    .removed
+                    .contains(&self.id) =>
+            {
+                Some(End::Removed)
+            }
             Conclusion::OtherCluster(uuid) => {
                 env.fail(format!(
                     "member {own} takes itself for one of another cluster than {uuid:x}"
@@ -419,7 +430,10 @@ impl Process {
     /// A joiner calls the cluster until its log names it: so the others learn where it is, even if another address was
     /// announced for it. So does a member whose store, which has the addresses of the others, did not open.
     pub(crate) fn greet(&mut self, env: &mut Env) {
-        if self.node().raft().latest_configuration().has_added(self.id) && self.rot != Rot::Unreadable {
+        let configuration = self.node().raft().latest_configuration();
+        let knows_a_peer = !self.net.links.peers(self.clock.local(env.now)).is_empty();
+        let lacks_peers = !knows_a_peer && !configuration.is_sole_voter(self.id);
+        if configuration.has_added(self.id) && !lacks_peers && self.rot != Rot::Unreadable {
             return;
         }
         for address in env.net.addresses_but(self.host) {

@@ -82,7 +82,9 @@ async fn greet(net: PeerNet, addresses: Vec<String>, rebuilder: Rebuilder) {
     let (mut backoff, mut refusals) = (Backoff::default(), BTreeMap::new());
     let is_lost = || {
         let status = net.shared.replica.status();
-        !status.configuration.has_added(status.id) || rebuilder.is_damaged()
+        // A snapshot of a young cluster can name members that have not published their addresses yet.
+        let lacks_peers = !net.knows_a_peer() && !status.configuration.is_sole_voter(status.id);
+        !status.configuration.has_added(status.id) || lacks_peers || rebuilder.is_damaged()
     };
     while is_lost() && !addresses.is_empty() {
         for address in &addresses {
