@@ -539,7 +539,9 @@ fn restore_backup(env: &mut Env, hosts: &mut Hosts, victim: MemberId, configurat
                     && (raft.leader(), raft.term()) == following
             })
     };
-    let loses_nothing = following.0 != 0
+    // Without pre-vote, the copy would vote again in old terms before any peer could tell it the current one.
+    let loses_nothing = env.profile.pre_vote
+        && following.0 != 0
         && configuration.voters.len() >= 3
         && is_settled(hosts, configuration)
         && configuration.members().into_iter().all(has_all);

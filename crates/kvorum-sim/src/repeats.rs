@@ -17,16 +17,17 @@ struct Copies {
     since: Micros,
 }
 
-/// The last append with entries that a process has sent to each peer.
+/// The last append with data that a process has sent to each peer.
 #[derive(Debug, Default)]
 pub(crate) struct Repeats(BTreeMap<MemberId, Copies>);
 
 impl Repeats {
     pub(crate) fn check(&mut self, env: &mut Env, message: &Message) {
+        // A repeated probe may carry a leader's empty entry, which is no larger than a heartbeat (RP2).
         let append = match &message.body {
             MessageBody::Append {
                 epoch, prev, entries, ..
-            } if !entries.is_empty() => (message.term, *epoch, prev.index),
+            } if entries.iter().any(|entry| !entry.data.is_empty()) => (message.term, *epoch, prev.index),
             _ => return,
         };
         let copies = self.0.entry(message.to).or_default();
