@@ -270,3 +270,58 @@ pub(crate) fn run_reader<D: Disk>(
         inbox(Input::Fetched { id, entries });
     }
 }
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::path::Path;
+    use std::sync::mpsc::channel;
+
+    use kvorum_raft::{Entry, LogId, founders_entry};
+    use kvorum_wal::{Options, SimDisk, Wal};
+
+    use super::*;
+    use crate::directory::space::Need;
+
+    #[test]
+    fn queued_purges_do_not_split_the_writes_between_them() {
+        let disk = SimDisk::new(1);
+        let dir = Path::new("/log");
+        let first = kvorum_node::recovery::founding_write(&[1]);
+        let wal = Wal::create(disk.clone(), dir, Options::small(), b"", &first).unwrap();
+        let (sender, work) = channel();
+        for seq in 1..=3 {
+            let persist = Persist {
+                seq,
+                hard_state: None,
+                snapshot: None,
+                truncate_from: None,
+                entries: vec![Entry {
+                    index: seq + 1,
+                    ..founders_entry([1])
+                }],
+                commit_mark: seq,
+            };
+            let base = SnapshotMeta {
+                last: LogId { term: 1, index: seq },
+                ..SnapshotMeta::default()
+            };
+            sender.send(LogWork::Persist(persist)).unwrap();
+            sender.send(LogWork::Purge(base)).unwrap();
+        }
+        sender.send(LogWork::Stop).unwrap();
+
+        let (reporter, reports) = channel();
+        let inbox: InputSender = Arc::new(move |input| reporter.send(input).unwrap());
+        let need = || Need {
+            dir: dir.to_owned(),
+            bytes: 0,
+        };
+        let space = SpaceWatch::new(need(), need(), inbox.clone());
+        run_writer(LogDriver::new(wal), &work, &inbox, &space, &Arc::default()).unwrap();
+
+        assert!(matches!(reports.try_recv(), Ok(Input::Persisted(3))));
+        let (_, recovered) = Wal::open(disk, dir, Options::small(), b"").unwrap();
+        assert_eq!((recovered.base.index, recovered.last_index), (3, 4));
+    }
+}
