@@ -212,5 +212,10 @@ async fn a_change_whose_answer_is_lost_is_never_reported_as_not_applied() {
         server.handle.deadline(None),
     );
     server.handle.write(removal, None, None, deadline).await.unwrap();
+    // The record is gone, but the member's vote counts until the final configuration.
+    let status = client.member_remove(request).await.unwrap_err();
+    assert_eq!(Outcome::of(&status), Some(Outcome::Unknown));
+
+    server.publish(|status| status.configuration.removed = [77].into());
     client.member_remove(request).await.unwrap();
 }

@@ -2,16 +2,20 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
+use http_body_util::{BodyExt, Full};
 use kvorum_api::jwt::Jwt;
-use kvorum_proto::codec::{Outgoing, Received};
 use kvorum_proto::etcdserverpb::request_op::Request as Op;
 use kvorum_proto::etcdserverpb::response_op::Response as Done;
 use kvorum_proto::etcdserverpb::{self as pb};
 use kvorum_server::audit::{Audit, AuditOptions};
 use kvorum_server::options::{JwtOptions, LogOutput, SignMethod};
+use prost::Message;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tonic::{Code, Request, Streaming};
+use tonic::body::Body;
+use tonic::codegen::Service;
+use tonic::{Code, Request, Status};
 
 use crate::access::Guarded;
 use crate::etcd_kv::{client, op, put};
@@ -19,13 +23,47 @@ use crate::etcd_range::{all, collect, filled};
 use crate::replica::{Server, Setting, wait_until};
 use crate::rest;
 
+/// The body of a response. tonic's decoder would hide the status of one that ends within its message.
+struct UnreadRange(Body);
+
+impl UnreadRange {
+    async fn message(&mut self) -> Result<Option<pb::RangeResponse>, Status> {
+        let body = (&mut self.0).collect().await?;
+        let status = Status::from_header_map(body.trailers().unwrap()).unwrap();
+        if status.code() != Code::Ok {
+            return Err(status);
+        }
+        let bytes = body.to_bytes();
+        let Some((prefix, message)) = bytes.split_at_checked(5) else {
+            return Ok(None);
+        };
+        assert_eq!(prefix[1..], (message.len() as u32).to_be_bytes());
+        Ok(Some(pb::RangeResponse::decode(message).unwrap()))
+    }
+}
+
 /// Begins a unary `Range`, and does not read its response yet.
-async fn unread_range(server: &Server, request: Request<pb::RangeRequest>) -> Streaming<pb::RangeResponse> {
-    let mut client = tonic::client::Grpc::new(server.channel().await).max_decoding_message_size(usize::MAX);
-    client.ready().await.unwrap();
-    let path = "/etcdserverpb.KV/Range".parse().unwrap();
-    let response = client.server_streaming(request.map(Outgoing::new), path, Received::default());
-    response.await.unwrap().into_inner()
+async fn unread_range(server: &Server, request: Request<pb::RangeRequest>) -> UnreadRange {
+    let (metadata, _, range) = request.into_parts();
+    let mut frame = vec![0];
+    frame.extend((range.encoded_len() as u32).to_be_bytes());
+    range.encode(&mut frame).unwrap();
+    let mut request = http::Request::post("/etcdserverpb.KV/Range")
+        .header("content-type", "application/grpc")
+        .body(Body::new(Full::new(Bytes::from(frame))))
+        .unwrap();
+    request.headers_mut().extend(metadata.into_headers());
+
+    let mut channel = server.channel().await;
+    std::future::poll_fn(|context| channel.poll_ready(context))
+        .await
+        .unwrap();
+    let response = channel.call(request).await.unwrap();
+    assert!(
+        Status::from_header_map(response.headers()).is_none(),
+        "{response:?}"
+    );
+    UnreadRange(response.into_body())
 }
 
 /// The value of the first sample whose line contains all `words`, or else 0.
