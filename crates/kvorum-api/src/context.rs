@@ -265,7 +265,7 @@ mod tests {
         let check = |headers: &[(&'static str, &str)], expected: Option<&str>| {
             let mut map = HeaderMap::new();
             for (name, value) in headers {
-                map.append(*name, value.parse().unwrap());
+                map.append(*name, value.as_bytes().try_into().unwrap());
             }
             assert_eq!(token(&map).as_deref(), expected, "{headers:?}");
         };
