@@ -224,6 +224,7 @@ impl Raft {
         }
         self.clock.heard(from);
         self.patience.reset();
+        self.turns_given = 0;
         self.await_turn();
         true
     }
@@ -378,18 +379,6 @@ impl Raft {
             self.forget_forwarded_try();
             self.clock.redraw();
         }
-    }
-
-    /// FL4: who could not write lets the others go first, once. FL5: so does a member whose disk stalls, until it writes
-    /// again: its own vote would come too late, and its new term keep the others from winning theirs.
-    fn gives_way(&mut self) -> bool {
-        if self.log.configuration().is_sole_voter(self.options.id) {
-            return false;
-        }
-        let oldest = self.writes.oldest_open();
-        let stalls = oldest.is_some_and(|since| self.clock.now - since > self.clock.t_min / 2);
-        self.gave_way = self.is_hindered() && !self.gave_way;
-        stalls || self.gave_way
     }
 
     pub(crate) fn campaign(&mut self, forced: bool) {

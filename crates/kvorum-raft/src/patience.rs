@@ -1,4 +1,4 @@
-//! How long a member lets an election run before it starts another one (EL18–EL20).
+//! How long a member lets an election run before it starts another one (EL18–EL20, FL4, FL5).
 //!
 //! An election needs two writes in a row: the candidate's vote, and then those of its voters. On slow disks, that takes longer
 //! than an election timeout, and each new term would discard the votes of the one before it.
@@ -69,6 +69,7 @@ impl Raft {
             self.patience.reachable.clear();
         }
         self.patience.term = term;
+        self.turns_given = 0;
         self.patience.write = Some(VoteWrite {
             seq: self.writes.issued() + 1,
             issued_at: self.clock.now,
@@ -106,5 +107,24 @@ impl Raft {
         // The timeout is not drawn again, so that the members' next campaigns lie further apart in a longer election.
         self.clock.restart_timeout();
         true
+    }
+
+    /// Whether this member lets the others campaign first, although its timeout has passed.
+    pub(crate) fn gives_way(&mut self) -> bool {
+        if self.log.configuration().is_sole_voter(self.options.id) {
+            return false;
+        }
+        // FL4: a member that cannot write would only hand over again. If its disk is the faster one, it would also
+        // overtake each election of a successor, so it waits for as long as that takes.
+        let turns = self.handover_time.div_ceil(self.clock.t_min.max(1));
+        if self.is_hindered() && self.turns_given < turns.clamp(1, TIMEOUTS_MAX) {
+            self.turns_given += 1;
+            return true;
+        }
+        self.turns_given = 0;
+
+        // FL5: the own vote would come too late, and its new term would keep the others from winning theirs.
+        let oldest = self.writes.oldest_open();
+        oldest.is_some_and(|since| self.clock.now - since > self.clock.t_min / 2)
     }
 }

@@ -76,8 +76,10 @@ pub struct Raft {
     pub(crate) cannot_write: bool,
     /// The state machine is damaged (FL6).
     pub(crate) is_damaged: bool,
-    /// It let the others go first when its election timeout passed last.
-    pub(crate) gave_way: bool,
+    /// How often in a row it has let the others go first, because it cannot write (FL4).
+    pub(crate) turns_given: u64,
+    /// The time that its last handover was expected to take, or 0.
+    pub(crate) handover_time: Micros,
     /// Set once this term's leader has sent an announcement (EL14).
     pub(crate) succession: Option<Succession>,
     pub(crate) outbox: Outbox,
@@ -195,7 +197,8 @@ impl Raft {
             conflicting: BTreeSet::new(),
             cannot_write: false,
             is_damaged: false,
-            gave_way: false,
+            turns_given: 0,
+            handover_time: 0,
             succession: None,
             outbox,
             reported,
@@ -622,6 +625,7 @@ impl Raft {
         let mut raft = self.clone();
         raft.clock = raft.clock.without_time();
         raft.patience.reset();
+        raft.handover_time = 0;
         raft.writes.forget_times();
         raft.forwarded_reads.forget_times();
         if let Some(succession) = &mut raft.succession {

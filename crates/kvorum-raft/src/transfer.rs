@@ -131,6 +131,8 @@ impl Raft {
         if transfer.sent.is_some() || peer.matched != last.index {
             return;
         }
+        let write_time = self.write_time_under(transfer.target);
+        self.handover_time = HANDOVER_SYNCS * write_time.unwrap_or(peer.ack_time.measured(self.clock.t_min));
         if let Some(transfer) = self.as_leader_mut().and_then(|leader| leader.transfer.as_mut()) {
             transfer.sent = Some(last);
         }

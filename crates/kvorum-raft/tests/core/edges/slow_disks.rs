@@ -179,3 +179,24 @@ fn tr4_a_slow_leader_hands_over_only_to_a_much_faster_quorum() {
         assert_eq!(slow.elect_within(1), Some(term), "{sync_ms:?}");
     }
 }
+
+#[test]
+fn fl4_fast_members_that_cannot_write_let_a_slow_successor_win() {
+    let mixes: [&[u64]; 2] = [&[0, 1200, 1200], &[0, 0, 1200, 1200, 1200]];
+    for seed in 0..kvorum_testkit::scaled(2) {
+        for sync_ms in mixes {
+            let mut slow = SlowCluster::new(sync_ms, true, seed);
+            slow.write_for(3000);
+            let full = 1..=sync_ms.len() as u64 / 2;
+            for id in full.clone() {
+                slow.cluster.input(id, Input::CanWrite(false));
+            }
+            slow.write_for(60_000);
+            let leadership = slow.cluster.leader().map(|id| (id, slow.term_of(id)));
+            assert!(
+                leadership.is_some_and(|(id, term)| !full.contains(&id) && term <= 8),
+                "{sync_ms:?}, seed {seed}: {leadership:?}"
+            );
+        }
+    }
+}
