@@ -42,7 +42,8 @@ def run(subject: Subject, seed: int, limit_seconds: int) -> Outcome:
             stdin=subprocess.DEVNULL,
             stdout=log,
             stderr=log,
-            start_new_session=True,
+            # In a session of its own, Linux would ignore the priority that the caller has chosen.
+            process_group=0,
             preexec_fn=set_limits,  # noqa: PLW1509 (this program has one thread)
         )
         try:
