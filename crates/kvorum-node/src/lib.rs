@@ -63,7 +63,7 @@ pub use interface::{
     AdminError, AdminReply, AdminRequest, ApplyReport, Effect, Housekeeping, Input, LeaseCall, Options,
     Proposal, ReadFailure, ReadRequest, Staged, WriteFailure,
 };
-pub use log_driver::{LogDriver, LogReader};
+pub use log_driver::{LogDriver, LogReader, QueuedWork, newest_purge};
 pub use node::Node;
 pub use readiness::Readiness;
 pub use retention::Setback;

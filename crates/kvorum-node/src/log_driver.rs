@@ -7,6 +7,32 @@ use bytes::Bytes;
 use kvorum_raft::{Configuration, Entry, EntryKind, Index, Persist, Seq, SnapshotMeta};
 use kvorum_wal::{Base, Disk, HardState, Wal, WalError, WalReader, Write};
 
+/// Work that waits for the log's writer, as far as its order matters to a purge.
+#[derive(Clone, Copy, Debug)]
+pub enum QueuedWork<'a> {
+    /// A write.
+    Persist(&'a Persist),
+    /// A purge up to this base.
+    Purge(&'a SnapshotMeta),
+}
+
+/// The newest purge before the next snapshot in `queue`.
+///
+/// It replaces the earlier ones: each purge takes a sync and ends a batch, so a slow disk would fall ever further behind them.
+/// It may also overtake writes that wait for space, because it covers only applied entries. Those are durable already, unless
+/// they came with a snapshot.
+pub fn newest_purge<'a>(queue: impl Iterator<Item = QueuedWork<'a>>) -> Option<&'a SnapshotMeta> {
+    let mut newest = None;
+    for work in queue {
+        match work {
+            QueuedWork::Persist(persist) if persist.snapshot.is_some() => break,
+            QueuedWork::Persist(_) => {}
+            QueuedWork::Purge(base) => newest = Some(base),
+        }
+    }
+    newest
+}
+
 /// The log behind a replica.
 pub struct LogDriver<D: Disk> {
     wal: Wal<D>,

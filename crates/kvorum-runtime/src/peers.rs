@@ -151,9 +151,12 @@ impl PeerNet {
         named
     }
 
-    /// Whether this member has the address of any other.
-    pub(super) fn knows_a_peer(&self) -> bool {
-        !self.shared.links().peers(clock::now()).is_empty()
+    /// Whether this member, as a joiner, must still greet the addresses in its options.
+    pub(super) fn must_greet(&self) -> bool {
+        let status = self.shared.replica.status();
+        self.shared
+            .links()
+            .must_greet(clock::now(), &status.configuration)
     }
 
     /// Records the peer addresses in another member's Hello, and updates the connections.

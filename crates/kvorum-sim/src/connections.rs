@@ -431,9 +431,8 @@ impl Process {
     /// announced for it. So does a member whose store, which has the addresses of the others, did not open.
     pub(crate) fn greet(&mut self, env: &mut Env) {
         let configuration = self.node().raft().latest_configuration();
-        let knows_a_peer = !self.net.links.peers(self.clock.local(env.now)).is_empty();
-        let lacks_peers = !knows_a_peer && !configuration.is_sole_voter(self.id);
-        if configuration.has_added(self.id) && !lacks_peers && self.rot != Rot::Unreadable {
+        let now = self.clock.local(env.now);
+        if !self.net.links.must_greet(now, configuration) && self.rot != Rot::Unreadable {
             return;
         }
         for address in env.net.addresses_but(self.host) {

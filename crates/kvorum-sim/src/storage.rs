@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use kvorum_model::LogEntry;
 use kvorum_mvcc::{Options, RevisionEvents, Wanted};
-use kvorum_node::{Applications, Input, Staged};
+use kvorum_node::{Applications, Input, QueuedWork, Staged, newest_purge};
 use kvorum_raft::{Entry, EntryKind, Index, LogId, MemberId, Micros, Persist, SnapshotMeta};
 use kvorum_wal::{Space, WalError};
 
@@ -30,17 +30,13 @@ pub(crate) enum LogWork {
     Purge(SnapshotMeta),
 }
 
-/// The newest purge before the next snapshot.
-fn newest_purge<'a>(queue: impl Iterator<Item = &'a LogWork>) -> Option<&'a SnapshotMeta> {
-    let mut newest = None;
-    for work in queue {
-        match work {
-            LogWork::Persist(persist) if persist.snapshot.is_some() => break,
-            LogWork::Persist(_) => {}
-            LogWork::Purge(base) => newest = Some(base),
+impl LogWork {
+    fn queued(&self) -> QueuedWork<'_> {
+        match self {
+            LogWork::Persist(persist) => QueuedWork::Persist(persist),
+            LogWork::Purge(base) => QueuedWork::Purge(base),
         }
     }
-    newest
 }
 
 /// Work for the applier.
@@ -116,7 +112,7 @@ impl Process {
             match work {
                 LogWork::Persist(persist) => persists.push_back(persist),
                 // As in the server, a later purge stands in for this one.
-                LogWork::Purge(_) if newest_purge(self.log_taken.iter()).is_some() => {}
+                LogWork::Purge(_) if newest_purge(self.log_taken.iter().map(LogWork::queued)).is_some() => {}
                 LogWork::Purge(meta) => {
                     result = self.write_log(env, &mut persists, paid_syncs);
                     if result.is_ok() {
@@ -260,7 +256,7 @@ impl Process {
             return;
         }
         self.limit_log();
-        if let Some(base) = newest_purge(self.log_taken.iter().chain(&self.log))
+        if let Some(base) = newest_purge(self.log_taken.iter().chain(&self.log).map(LogWork::queued))
             && let Err(error) = self.replica.log.purge(base)
         {
             env.fail(format!("member {}: the log fails: {error}", self.id));

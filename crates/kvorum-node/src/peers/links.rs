@@ -149,6 +149,16 @@ impl Links {
         peers
     }
 
+    /// Whether a joiner with this newest `configuration` must still greet the addresses in its options.
+    ///
+    /// It does so until its log has the entry that has added it, because an earlier part may name only members that are gone. It
+    /// also needs the address of a peer, which a snapshot of a young cluster can lack.
+    pub fn must_greet(&self, now: Micros, configuration: &Configuration) -> bool {
+        let own = self.own().member;
+        let lacks_peers = self.peers(now).is_empty() && !configuration.is_sole_voter(own);
+        !configuration.has_added(own) || lacks_peers
+    }
+
     fn seeks(&self, now: Micros, id: MemberId) -> bool {
         self.book.has(id) || self.leaving.get(&id).is_some_and(|(_, until)| now < *until)
     }
@@ -511,6 +521,29 @@ mod tests {
 
     fn addresses(links: &Links, now: Micros, id: MemberId) -> Vec<String> {
         links.peers(now).remove(&id).unwrap_or_default()
+    }
+
+    fn voters(ids: &[MemberId]) -> Configuration {
+        Configuration {
+            voters: ids.iter().copied().collect(),
+            ..Configuration::default()
+        }
+    }
+
+    #[test]
+    fn a_joiner_greets_until_its_log_names_it() {
+        assert!(links().must_greet(0, &voters(&[])));
+        assert!(links().must_greet(0, &voters(&[2])));
+        assert!(!links().must_greet(0, &voters(&[1, 2])));
+    }
+
+    #[test]
+    fn a_joiner_greets_until_it_has_the_address_of_a_peer() {
+        let mut links = Links::new(process(1, 1, "a:1"), BTreeMap::new());
+        assert!(!links.must_greet(0, &voters(&[1])));
+        assert!(links.must_greet(0, &voters(&[1, 2])));
+        links.meet(&process(2, 7, "b:1"));
+        assert!(!links.must_greet(0, &voters(&[1, 2])));
     }
 
     /// A copy of a data directory that is started beside the original must not be taken for a member that moved.

@@ -73,20 +73,13 @@ pub(crate) fn warn_if_apart(options: &MemberOptions, identity: &Identity, config
     }
 }
 
-/// Sends Hellos to `addresses` until this member's log has the entry that has added it. Each Hello carries this
-/// member's real address, so that the peers can connect even if `member add` was given a wrong address. An earlier
-/// part of the log is not enough, because it may name only members that are gone.
+/// Sends Hellos to `addresses` until this member has found its place in the cluster. Each Hello carries this member's
+/// real address, so that the peers can connect even if `member add` was given a wrong address.
 ///
 /// A member whose store did not open has lost the addresses of its peers, and greets until the store is rebuilt.
 async fn greet(net: PeerNet, addresses: Vec<String>, rebuilder: Rebuilder) {
     let (mut backoff, mut refusals) = (Backoff::default(), BTreeMap::new());
-    let is_lost = || {
-        let status = net.shared.replica.status();
-        // A snapshot of a young cluster can name members that have not published their addresses yet.
-        let lacks_peers = !net.knows_a_peer() && !status.configuration.is_sole_voter(status.id);
-        !status.configuration.has_added(status.id) || lacks_peers || rebuilder.is_damaged()
-    };
-    while is_lost() && !addresses.is_empty() {
+    while (net.must_greet() || rebuilder.is_damaged()) && !addresses.is_empty() {
         for address in &addresses {
             let hello = net.hello(0);
             let own = hello.member;

@@ -10,7 +10,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
 
 use kvorum_node::space::{Disks, Part};
-use kvorum_node::{Input, LogDriver, LogReader};
+use kvorum_node::{Input, LogDriver, LogReader, QueuedWork, newest_purge};
 use kvorum_raft::{Persist, SnapshotMeta};
 use kvorum_wal::{Disk, Space, WalError};
 
@@ -52,27 +52,18 @@ struct WorkQueue<'a> {
 }
 
 impl WorkQueue<'_> {
-    /// The newest queued purge that may run before the `blocked` writes. A purge covers only applied entries, and those are durable
-    /// already, unless they came with a snapshot. The purge stays queued, and does nothing the second time.
-    fn early_purge(&mut self, blocked: &VecDeque<Persist>) -> Option<&SnapshotMeta> {
+    /// The purge that may run before the `blocked` writes. It stays queued, and does nothing the second time.
+    fn early_purge<'a>(&'a mut self, blocked: &'a VecDeque<Persist>) -> Option<&'a SnapshotMeta> {
         self.received.extend(self.channel.try_iter());
-        if blocked.iter().any(|persist| persist.snapshot.is_some()) {
-            return None;
-        }
-        self.newest_purge()
+        newest_purge(blocked.iter().map(QueuedWork::Persist).chain(self.queued()))
     }
 
-    /// The newest received purge before the next snapshot.
-    fn newest_purge(&self) -> Option<&SnapshotMeta> {
-        let mut newest = None;
-        for work in &self.received {
-            match work {
-                LogWork::Persist(persist) if persist.snapshot.is_some() => break,
-                LogWork::Purge(base) => newest = Some(base),
-                _ => {}
-            }
-        }
-        newest
+    fn queued(&self) -> impl Iterator<Item = QueuedWork<'_>> {
+        self.received.iter().filter_map(|work| match work {
+            LogWork::Persist(persist) => Some(QueuedWork::Persist(persist)),
+            LogWork::Purge(base) => Some(QueuedWork::Purge(base)),
+            _ => None,
+        })
     }
 }
 
@@ -139,8 +130,8 @@ impl<D: Disk> LogWriter<'_, D> {
             while let Some(item) = self.work.received.pop_front() {
                 match item {
                     LogWork::Persist(persist) => persists.push_back(persist),
-                    // Each purge takes a sync and ends a batch, so a slow disk would fall ever further behind them.
-                    LogWork::Purge(_) if self.work.newest_purge().is_some() => {}
+                    // A later purge stands in for this one.
+                    LogWork::Purge(_) if newest_purge(self.work.queued()).is_some() => {}
                     LogWork::Purge(base) if persists.is_empty() => {
                         fatal_to_replica(self.log.purge(&base), self.inbox)?
                     }
