@@ -84,6 +84,8 @@ struct Wire {
 #[derive(Debug)]
 pub(crate) struct Connections {
     pub links: Links,
+    /// The applied index at which the cluster's records changed last.
+    learned_at: u64,
     wires: BTreeMap<MemberId, Wire>,
     /// The process on each machine that was received last.
     speakers: BTreeMap<HostId, u64>,
@@ -115,6 +117,7 @@ impl Connections {
             led_at: 0,
             refusals: Vec::new(),
             report: None,
+            learned_at: 0,
         }
     }
 }
@@ -133,7 +136,14 @@ impl Process {
     pub(crate) fn learn_cluster(&mut self, env: &mut Env, cluster: &ClusterState) {
         let now = self.clock.local(env.now);
         self.net.links.learn(now, cluster);
+        self.net.learned_at = self.machine().applied().1;
         self.follow_links(env);
+    }
+
+    /// Whether the member would still have its present records of the others after a crash.
+    pub(crate) fn has_durable_records(&self) -> bool {
+        let has_learned_all = self.node().cluster_with_leaving().members == self.machine().cluster().members;
+        has_learned_all && self.net.learned_at <= self.durable_commit
     }
 
     /// Opens and gives up connections as the links want it.

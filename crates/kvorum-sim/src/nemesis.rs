@@ -142,6 +142,8 @@ impl Nemesis {
                 let copied = hosts.values().find(|host| host.has_backup()).map(|host| host.id);
                 match copied {
                     Some(copied) => self.to_restore = Some(copied),
+                    // Such a copy would need nobody to begin a second history. `tests/forks` covers how members find that.
+                    None if may_lead_alone(&hosts[&victim]) => {}
                     None => hosts.get_mut(&victim).expect("it runs").back_up(env),
                 }
             }
@@ -300,6 +302,13 @@ impl Nemesis {
             return;
         };
         if !configuration.contains(victim) || !all_know_each_other(hosts, &configuration) {
+            return;
+        }
+        // Otherwise two members would have moved at once, and only the operator could tell them of each other.
+        if !hosts[&victim]
+            .process()
+            .is_some_and(|process| process.has_durable_records())
+        {
             return;
         }
         env.reach(Mark::MemberMoved);
@@ -512,12 +521,11 @@ pub(crate) fn all_know_each_other(hosts: &Hosts, configuration: &Configuration) 
     let knows_all = |id: &MemberId| {
         let process = hosts[id].process().expect("the membership is settled");
         let cluster = process.machine().cluster();
-        let mut others = members.iter().filter(|other| *other != id);
         let is_known = |other: &MemberId| {
             let record = cluster.members.get(other);
             record.is_some_and(|record| record.peer_addresses.contains(&hosts[other].address))
         };
-        process.net.links.own().cluster_uuid != 0 && others.all(is_known)
+        process.net.links.own().cluster_uuid != 0 && members.iter().all(is_known)
     };
     is_settled(hosts, configuration) && members.iter().all(knows_all)
 }
@@ -551,6 +559,14 @@ fn restore_backup(env: &mut Env, hosts: &mut Hosts, victim: MemberId, configurat
         env.schedule(delay, Event::Boot { host: victim });
     }
     loses_nothing
+}
+
+/// Whether a restart from the present disk of `host` may find it as the sole voter.
+fn may_lead_alone(host: &Host) -> bool {
+    host.process().is_some_and(|process| {
+        let status = process.node().raft().status();
+        status.committed.is_sole_voter(status.id) || status.latest.is_sole_voter(status.id)
+    })
 }
 
 fn crash(env: &mut Env, host: MemberId, power: bool) {

@@ -142,6 +142,8 @@ pub(crate) struct Process {
     pub log_busy: bool,
     pub log_exhausted: bool,
     pub on_disk: OnDisk,
+    /// The newest commit mark that this process has written. A restart applies at least so much.
+    pub durable_commit: Index,
     /// For [`Bug::SyncDropped`]: the disk before the last write.
     pub before_last_write: Option<SimDisk>,
     /// Added to the time of each log write.
@@ -212,6 +214,7 @@ impl Process {
             log_busy: false,
             log_exhausted: false,
             on_disk,
+            durable_commit: 0,
             before_last_write: None,
             disk_delay: 0,
             excused: false,

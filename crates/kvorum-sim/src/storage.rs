@@ -193,7 +193,9 @@ impl Process {
             self.before_last_write = Some(self.disk.fork());
         }
         let hard_state = persists.iter().rev().find_map(|persist| persist.hard_state);
+        let commit_mark = persists.back().map_or(0, |persist| persist.commit_mark);
         let seq = self.replica.log.write(persists)?;
+        self.durable_commit = self.durable_commit.max(commit_mark);
         if let Some(hard_state) = hard_state {
             (self.on_disk.term, self.on_disk.vote) = (hard_state.term, hard_state.vote);
         }
