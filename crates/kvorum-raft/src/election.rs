@@ -286,6 +286,7 @@ impl Raft {
         let free = vote == from || (vote == 0 && self.leader == 0 && !self.is_leader());
         let granted = free && self.is_up_to_date(last) && !self.refuses_elections(from, forced);
         if !granted {
+            self.note_candidate(from, last);
             return self.send(from, MessageBody::VoteReply { campaign, granted });
         }
         if vote == 0 {

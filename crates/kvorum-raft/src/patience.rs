@@ -1,14 +1,15 @@
-//! How long a member lets an election run before it starts another one (EL18–EL20, FL4, FL5).
+//! How long a member lets an election run before it starts another one (EL18–EL21, FL4, FL5).
 //!
 //! An election needs two writes in a row: the candidate's vote, and then those of its voters. On slow disks, that takes longer
 //! than an election timeout, and each new term would discard the votes of the one before it.
 //!
 //! These rules only postpone campaigns, so safety does not depend on them. T_min, on which leases rely, never changes.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use crate::raft::Raft;
-use crate::types::{MemberId, Micros, Seq, Term};
+use crate::types::{LogId, MemberId, Micros, Seq, Term};
 
 /// The most election timeouts that one election may last.
 const TIMEOUTS_MAX: u64 = 8;
@@ -24,8 +25,12 @@ pub(crate) struct Patience {
     reachable: BTreeSet<MemberId>,
     /// The write of the own term and vote, until it is durable.
     write: Option<VoteWrite>,
-    /// How often the election timeout may still pass without a new campaign.
-    extensions: u64,
+    /// How often the election timeout may pass before a new campaign begins.
+    timeouts: u64,
+    /// How often it has passed in this election.
+    passed: u64,
+    /// Whether another candidate of this term should begin the next election (EL21).
+    has_better_rival: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -69,6 +74,7 @@ impl Raft {
             self.patience.reachable.clear();
         }
         self.patience.term = term;
+        self.patience.has_better_rival = false;
         self.turns_given = 0;
         self.patience.write = Some(VoteWrite {
             seq: self.writes.issued() + 1,
@@ -91,17 +97,32 @@ impl Raft {
         // The other disks are probably as slow as this one, and may have to finish another write first.
         let for_disks = (2 * (self.clock.now - write.issued_at)).div_ceil(self.clock.t_min);
         let for_failures = 2u64.saturating_pow(self.patience.failures);
-        self.patience.extensions = for_disks.max(for_failures).min(TIMEOUTS_MAX) - 1;
+        self.patience.timeouts = for_disks.max(for_failures).min(TIMEOUTS_MAX);
+        self.patience.passed = 0;
         self.clock.restart_timeout();
+    }
+
+    /// EL21: records a request of `candidate`, whose log ends at `last`, which may show that the votes of this term are split.
+    ///
+    /// Nobody hears of a campaign while its vote is being written. On slow disks, random timeouts therefore rarely separate the
+    /// candidates, and all members need a rule that lets the same one go first.
+    pub(crate) fn note_candidate(&mut self, candidate: MemberId, last: LogId) {
+        let (me, vote) = (self.options.id, self.hard_state.vote);
+        let is_split = vote != 0 && vote != candidate;
+        let goes_first = vote == me && (self.log.last(), Reverse(me)) > (last, Reverse(candidate));
+        if is_split && !goes_first && self.patience.term != 0 {
+            self.patience.has_better_rival = true;
+        }
     }
 
     /// Gives the running election one more timeout, and returns `false` if it has had its time.
     pub(crate) fn extend_election(&mut self) -> bool {
         if !self.patience.is_writing() {
-            if self.patience.extensions == 0 {
+            let factor = if self.patience.has_better_rival { 2 } else { 1 };
+            if self.patience.passed + 1 >= factor * self.patience.timeouts {
                 return false;
             }
-            self.patience.extensions -= 1;
+            self.patience.passed += 1;
             self.repeat_vote_requests();
         }
         // The timeout is not drawn again, so that the members' next campaigns lie further apart in a longer election.

@@ -1,4 +1,4 @@
-//! Elections and handovers while syncs take a large part of T_min, which is 1 s (EL18–EL20, TR3, TR4).
+//! Elections and handovers while syncs take a large part of T_min, which is 1 s (EL18–EL21, TR3, TR4, FL4).
 
 use std::collections::BTreeMap;
 
@@ -160,6 +160,17 @@ fn el20_a_candidate_repeats_a_lost_request_in_the_same_term() {
     assert_eq!(slow.elect_within(3500), None);
     slow.cluster.cuts.clear();
     assert_eq!(slow.elect_within(6000), Some(3));
+}
+
+#[test]
+fn el21_one_candidate_goes_first_after_a_split_vote() {
+    for seed in 0..kvorum_testkit::scaled(6) {
+        // All four survivors must agree, and each campaigns before it hears of another.
+        let mut slow = SlowCluster::new(&[700; 7], false, seed);
+        (1..=3).for_each(|id| slow.cluster.crash(id, 0));
+        let term = slow.elect_within(120_000);
+        assert!(term.is_some_and(|term| term <= 6), "seed {seed}: {term:?}");
+    }
 }
 
 #[test]
