@@ -217,7 +217,9 @@ impl Node {
             }
             let token = self.next_token();
             self.writes.proposed.insert(token, sources);
-            self.step_raft(context, kvorum_raft::Input::Propose { token, commands });
+            self.with_raft(context, |raft, now, effects| {
+                raft.propose_with_reserve(now, token, commands, is_upkeep, effects);
+            });
         }
     }
 
@@ -504,6 +506,14 @@ fn stamped(command: Bytes, time_ms: u64) -> Bytes {
         .unwrap_or_else(|shared| shared.as_ref().into());
     LogEntry::stamp(&mut buffer, time_ms);
     buffer.freeze()
+}
+
+/// Whether a member has proposed this by itself, such as the end of a lease, a compaction or its address. Clients retry much more
+/// often than members do, so a lasting overload would starve these entries. The wall clock only accompanies others.
+fn is_upkeep(command: &Bytes) -> bool {
+    LogEntry::decode(command.clone()).is_ok_and(|entry| {
+        entry.origin.seq & Node::INTERNAL != 0 && !matches!(entry.content, Content::WallClock { .. })
+    })
 }
 
 fn needs_space(command: &Bytes) -> bool {

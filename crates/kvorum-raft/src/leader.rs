@@ -207,9 +207,11 @@ impl Raft {
         }
     }
 
-    pub(crate) fn propose(&mut self, token: Token, commands: Vec<Bytes>) {
-        if let Err(why) = self.check_proposal(&commands) {
-            return self.outbox.push(Effect::Refused { token, why });
+    pub(crate) fn propose(&mut self, token: Token, commands: Vec<Bytes>, is_urgent: fn(&Bytes) -> bool) {
+        match self.check_proposal(&commands) {
+            Ok(()) => {}
+            Err(RefuseReason::Overloaded) if self.has_reserve() && commands.iter().any(is_urgent) => {}
+            Err(why) => return self.outbox.push(Effect::Refused { token, why }),
         }
         let term = self.hard_state.term;
         let first = self.log.last().index + 1;
@@ -261,6 +263,14 @@ impl Raft {
             return Err(RefuseReason::Overloaded);
         }
         Ok(())
+    }
+
+    /// LG6: whether an overloaded leader still accepts urgent commands. Other commands stop at one quota of uncommitted bytes
+    /// and one of unapplied bytes, so this adds a third.
+    fn has_reserve(&self) -> bool {
+        let done = self.applied.min(self.writes.persisted());
+        let end = self.log.bytes_at(self.log.last().index);
+        end.saturating_sub(self.log.bytes_at(done)) <= 3 * self.options.uncommitted_bytes_max as u64
     }
 
     /// The empty entry of a new leader (EL13), or one that moves the log past an aborted transfer (RD7).

@@ -7,6 +7,8 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::hash::{Hash, Hasher};
 
+use bytes::Bytes;
+
 use crate::clock::Clock;
 use crate::election::Campaign;
 use crate::interface::{Effect, Input, Options, RefuseReason, Role};
@@ -18,7 +20,7 @@ use crate::patience::Patience;
 use crate::reads::ForwardedReads;
 use crate::snapshot::Installing;
 use crate::succession::Succession;
-use crate::types::{Configuration, EntryKind, HardState, Index, LogId, MemberId, Micros, Term};
+use crate::types::{Configuration, EntryKind, HardState, Index, LogId, MemberId, Micros, Term, Token};
 use crate::writes::{Promise, Writes};
 
 /// Effects handed to the state machine and not yet answered; more wait inside and are handed out together.
@@ -219,6 +221,21 @@ impl Raft {
         self.run(now, out, |raft| raft.handle(input));
     }
 
+    /// Like [`Input::Propose`], but an overloaded leader has a reserve for a batch with an urgent command (LG6).
+    pub fn propose_with_reserve(
+        &mut self,
+        now: Micros,
+        token: Token,
+        commands: Vec<Bytes>,
+        is_urgent: fn(&Bytes) -> bool,
+        out: &mut Vec<Effect>,
+    ) {
+        if self.failure.is_some() {
+            return refuse_after_failure(&Input::Propose { token, commands }, out);
+        }
+        self.run(now, out, |raft| raft.propose(token, commands, is_urgent));
+    }
+
     /// Starts an election as if the election timeout had just passed, whatever the clock says. For model
     /// checkers and tests; a shell uses [`Input::Tick`]. Nothing happens if this member may not campaign (EL10).
     pub fn campaign_now(&mut self, now: Micros, out: &mut Vec<Effect>) {
@@ -253,7 +270,7 @@ impl Raft {
         match input {
             Input::Tick => self.tick(),
             Input::Message(message) => self.receive(message),
-            Input::Propose { token, commands } => self.propose(token, commands),
+            Input::Propose { token, commands } => self.propose(token, commands, |_| false),
             Input::ChangeConfig {
                 token,
                 changes,

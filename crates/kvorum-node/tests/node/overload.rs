@@ -1,6 +1,7 @@
 //! A leader that has reached its quota of uncommitted bytes (LG6).
 
 use kvorum_model::{Command, LogEntry, MemberRecord, Origin, PutRequest};
+use kvorum_node::Node;
 
 use crate::cluster::{Cluster, SECOND};
 use crate::common::options;
@@ -62,4 +63,22 @@ fn leader_proposes_the_name_of_the_cluster_again_after_an_overload() {
     for member in &cluster.members {
         assert_ne!(member.node.status().cluster.uuid, 0);
     }
+}
+
+#[test]
+fn overloaded_leader_has_a_bounded_reserve_for_the_entries_of_members() {
+    let mut cluster = Cluster::new();
+    let leader = cluster.leader();
+    let uncommitted = |cluster: &Cluster| cluster.members[leader].node.raft().status().uncommitted_bytes;
+    cluster.loses = |_| true;
+    write_full_batch(&mut cluster);
+    let full = uncommitted(&cluster);
+
+    let mut entry = put(50_000);
+    cluster.propose_together(leader, &entry, 1);
+    assert_eq!(uncommitted(&cluster), full);
+
+    entry.origin.seq = Node::INTERNAL;
+    (0..100).for_each(|_| cluster.propose_together(leader, &entry, 1));
+    assert!((2 * full..4 * full).contains(&uncommitted(&cluster)));
 }
