@@ -16,6 +16,7 @@
 //! damaged store), `deletions` (whether a deletion fits on the disks), `idle` (when no wake-up is needed),
 //! `preference` (who should lead), `health`, [`space`] (the reserve and the quota), [`discovery`] (a cluster that looks after itself),
 //! [`peers`] (what members decide about each other, beside the replica), [`adoption`] (whose etcd data they take over),
+//! [`start`] (where a starting member gets its data),
 //! [`history`] (whether two members have committed the same entries, and which one stops if not).
 
 pub mod adoption;
@@ -49,6 +50,7 @@ mod retention;
 pub mod shell;
 mod slowness;
 pub mod space;
+pub mod start;
 mod status;
 mod term_messages;
 mod upgrade;

@@ -12,7 +12,7 @@
 //! 7. **A copy never harms its original.** People copy disks for staging and drills, with all IDs and addresses on them. A cluster
 //!    that is made from a copy must not stop or demote the running original, nor take over its backup unnoticed.
 //!
-//! A start gathers the [`evidence`], and chooses the [`origin`] of its data without IO. It is [`waiting`] until there is one. Then it
+//! A start gathers the [`evidence`], and [chooses](kvorum_node::start) the origin of its data without IO. It is [`waiting`] until there is one. Then it
 //! starts the member on the resulting directory, and keeps clients away until the member is [ready](readiness).
 
 pub(crate) mod adoption;
@@ -24,7 +24,6 @@ mod initial;
 mod join_failures;
 mod lobby;
 mod names;
-mod origin;
 pub(crate) mod peer_port;
 mod readiness;
 pub mod restore;

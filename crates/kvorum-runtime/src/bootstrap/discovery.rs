@@ -10,6 +10,7 @@ use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_node::NodeStatus;
 use kvorum_node::discovery::{Standing, Step, Wanted, next};
 use kvorum_node::history::{History, Witness};
+use kvorum_node::start::Invitation;
 use kvorum_options::MemberOptions;
 use kvorum_options::formation::Roster;
 use kvorum_options::pace::Pace;
@@ -17,7 +18,6 @@ use kvorum_proto::current::{AdmitRequest, AdmitResponse, SurveyRequest, SurveyRe
 use tokio::task::JoinSet;
 use tonic::{Request, Response, Status};
 
-use super::evidence::Invitation;
 use super::peer_port::{ANSWER_TIMEOUT, ask_once};
 use super::waiting::volume;
 use crate::clock;

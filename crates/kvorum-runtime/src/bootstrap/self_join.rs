@@ -15,6 +15,7 @@ use std::io::Read;
 use std::time::{Duration, Instant};
 
 use kvorum_node::peers::Hello;
+use kvorum_node::start::{Caller, Invitation};
 use kvorum_options::join_token::{JoinToken, NoJoinToken};
 use kvorum_options::{Address, MemberOptions};
 use kvorum_proto::kvorum::v1::kvorum_client::KvorumClient;
@@ -22,7 +23,6 @@ use kvorum_proto::kvorum::v1::{JoinRequest, JoinResponse, PeerJoinRequest};
 use tonic::transport::Endpoint;
 use tonic::{Code, Response, Status};
 
-use super::evidence::{Caller, Invitation};
 use super::join_failures::JoinFailures;
 use crate::ending::StartError;
 use crate::peers::dial::{CONNECT_TIMEOUT, Calls, explained, speaks_tls};

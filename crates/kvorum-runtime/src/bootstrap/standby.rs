@@ -4,6 +4,7 @@ use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use kvorum_follow::SourceKind;
+use kvorum_node::start::Primary;
 use kvorum_options::MemberOptions;
 
 use crate::bootstrap::context::StartContext;
@@ -11,13 +12,17 @@ use crate::bootstrap::initial::restore_logged;
 use crate::bootstrap::restore::{RestoreOptions, Source};
 use crate::ending::StartError;
 
-pub(super) fn ask_source(
-    options: &MemberOptions,
-    context: &StartContext<'_>,
-) -> Result<SourceKind, StartError> {
+pub(super) fn ask_source(options: &MemberOptions, context: &StartContext<'_>) -> Result<Primary, StartError> {
     let source = &options.standby;
     let kind = context.unless_stopped(kvorum_follow::source_kind(source))?;
-    kind.map_err(|why| StartError::Other(format!("cannot copy {}: {why}", source.endpoints.join(","))))
+    match kind {
+        Ok(SourceKind::Site) => Ok(Primary::Site),
+        Ok(SourceKind::Etcd) => Ok(Primary::Etcd),
+        Err(why) => Err(StartError::Other(format!(
+            "cannot copy {}: {why}",
+            source.endpoints.join(",")
+        ))),
+    }
 }
 
 /// Creates the data directory from a snapshot of the source.

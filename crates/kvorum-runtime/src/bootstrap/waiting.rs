@@ -1,4 +1,4 @@
-//! The waiting state, through which every start passes. It carries out what [`origin`] decides, until the member has
+//! The waiting state, through which every start passes. It carries out what [`start::choose`] decides, until the member has
 //! data with which it can start.
 //!
 //! Each round reads the directory, asks the questions that the decision has, and then acts or waits. A disk may be mounted during the
@@ -16,6 +16,9 @@ use std::time::{Duration, Instant};
 use kvorum_node::discovery::Holding;
 use kvorum_node::discovery::Obstacle::{AllLost, NoPermission, OtherCluster};
 use kvorum_node::history::History;
+use kvorum_node::start::{
+    self, Backup, Caller, Calling, Evidence, Invitation, Obstacle, OnDisk, Origin, Peer, Step, Wish,
+};
 use kvorum_options::MemberOptions;
 use kvorum_wal::RealDisk;
 
@@ -23,9 +26,7 @@ use self::inquiry::Inquiry;
 use self::volume::Volume;
 use super::context::StartContext;
 use super::discovery::Discovery;
-use super::evidence::{Backup, Caller, Calling, Evidence, Invitation, OnDisk, Peer, Wish};
-use super::origin::{self, Obstacle, Origin, Step};
-use super::{adoption, initial, names, self_join, standby};
+use super::{adoption, evidence, initial, names, self_join, standby};
 use crate::directory::fence::fence;
 use crate::directory::identity::Identity;
 use crate::directory::notes::REPLACES;
@@ -92,7 +93,7 @@ impl<'a, 'c> Waiting<'a, 'c> {
         Ok(Waiting {
             context,
             participant,
-            evidence: Evidence::of(options, discovery.as_ref().map(|discovery| discovery.roster.own)),
+            evidence: evidence::of_options(options, discovery.as_ref().map(|discovery| discovery.roster.own)),
             discovery,
             inquiry: None,
             witnesses: Vec::new(),
@@ -109,7 +110,13 @@ impl<'a, 'c> Waiting<'a, 'c> {
     pub(super) fn run(mut self, options: &mut MemberOptions) -> Result<Obtained, StartError> {
         let mut damage = None;
         loop {
-            let is_adopted = is_of_etcd(options);
+            // A migration takes its own locks, and one that is refused must leave etcd's directory as it was.
+            self.evidence.on_disk = if is_of_etcd(options) {
+                OnDisk::Etcd
+            } else {
+                OnDisk::Unlocked
+            };
+            let is_adopted = start::choose(&self.evidence) == Step::Adopt;
             if is_adopted {
                 adoption::run(options, self.context)?;
             } else if !self.obtain_identity(options, damage.take())? {
@@ -196,8 +203,9 @@ impl<'a, 'c> Waiting<'a, 'c> {
             Settled::Wait(why) => return self.wait(&why, volume),
         };
         loop {
-            match origin::choose(&self.evidence) {
+            match start::choose(&self.evidence) {
                 _ if volume.has_changed() => return Ok(Round::Disturbed),
+                Step::Adopt | Step::Lock => return Ok(Round::Reopen),
                 Step::Ask(question) => self.ask(question, volume)?,
                 Step::LearnNames => {
                     options.initial_cluster = names::learn(options, self.context)?;
@@ -208,7 +216,7 @@ impl<'a, 'c> Waiting<'a, 'c> {
                 Step::Retire => return volume.note_removal().map(|()| Round::Repeat),
                 Step::Take(origin) => return self.take(origin, volume),
                 Step::Wait(obstacle) => return self.wait_out(&obstacle, volume),
-                Step::Refuse(refusal) => return Err(advice::refused(options, refusal)),
+                Step::Refuse(refusal) => return Err(advice::refused(volume, refusal)),
             }
         }
     }
@@ -218,7 +226,10 @@ impl<'a, 'c> Waiting<'a, 'c> {
         let evidence = &mut self.evidence;
         let lobby = &self.context.lobby;
         evidence.on_disk = volume.on_disk(evidence.wish);
-        evidence.lacks_names &= !matches!(evidence.on_disk, OnDisk::Member(1..) | OnDisk::Damaged(_));
+        evidence.lacks_names &= !matches!(
+            evidence.on_disk,
+            OnDisk::Member(1..) | OnDisk::Barred(_) | OnDisk::Damaged(_)
+        );
         evidence.has_set_aside = !aside::list(volume.dir()).is_empty();
         evidence.is_forced = lobby.is_forced();
         evidence.peers = None;
@@ -230,7 +241,7 @@ impl<'a, 'c> Waiting<'a, 'c> {
 
         let holding = match evidence.on_disk {
             _ if self.discovery.is_some() => volume.holding()?,
-            OnDisk::Member(uuid) => Holding::Data(uuid),
+            OnDisk::Member(uuid) | OnDisk::Barred(uuid) => Holding::Data(uuid),
             OnDisk::Damaged(uuid) => Holding::Obsolete(uuid),
             _ => Holding::Nothing,
         };

@@ -41,7 +41,7 @@ use crate::clock;
 use crate::directory::identity::initial_member_names;
 use crate::directory::log_disk::LogDisk;
 use crate::directory::loss::LossWatch;
-use crate::directory::{Directory, duplicate, kubeadm, yielded};
+use crate::directory::{Directory, kubeadm};
 use crate::ending::End;
 use crate::ending::ServeError;
 use crate::ending::StartError;
@@ -133,11 +133,6 @@ impl From<StartError> for OpenFailure {
 
 impl Recovered {
     pub(crate) fn open(options: &MemberOptions, mut directory: Directory) -> Result<Recovered, OpenFailure> {
-        let Directory { path, identity, .. } = &directory;
-        if let Some(why) = yielded::objection(path, identity).or_else(|| duplicate::objection(path, identity))
-        {
-            return Err(StartError::directory(options, why).into());
-        }
         let (identity, boot) = (directory.identity.clone(), random()? as u64);
         let mut record = own_record(options, &identity);
         let (mut replica, damage) =

@@ -2,14 +2,13 @@
 
 use kvorum_node::discovery::Obstacle::{AllLost, NoPermission};
 use kvorum_node::shell::word;
+use kvorum_node::start::{Answer, Backup, Evidence, Obstacle, Peer, Refusal};
 use kvorum_options::MemberOptions;
 
 use super::volume::Volume;
 use crate::bootstrap::discovery::{self, Discovery};
-use crate::bootstrap::evidence::{Answer, Backup, Evidence, Peer};
 use crate::bootstrap::initial::ASKING;
 use crate::bootstrap::join_failures::each_once;
-use crate::bootstrap::origin::{Obstacle, Refusal};
 use crate::directory::{aside, refuse_any_content};
 use crate::ending::StartError;
 
@@ -131,8 +130,10 @@ pub(super) fn refusals(evidence: &Evidence) -> String {
     }
 }
 
-pub(super) fn refused(options: &MemberOptions, refusal: Refusal) -> StartError {
+pub(super) fn refused(volume: &Volume, refusal: Refusal) -> StartError {
+    let options = &volume.options;
     match refusal {
+        Refusal::Barred => volume.unusable(volume.bar().unwrap_or_default()),
         Refusal::NoWish => {
             let why = "it is empty, and this member is not configured to start a cluster (--bootstrap, \
                        SERVICE_RAFT_LEADER=true) or to join one (--join-through, SERVICE_RAFT_JOIN_ADDR)";

@@ -6,6 +6,7 @@ use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_model::MemberRecord;
 use kvorum_node::discovery::{Holding, Standing};
 use kvorum_node::peers::{Hello, Verdict};
+use kvorum_node::start::{self, Answer, Caller, Invitation, Peer};
 use kvorum_options::MemberOptions;
 use kvorum_proto::REASON;
 use kvorum_proto::current::SurveyRequest;
@@ -13,9 +14,7 @@ use tokio::task::JoinSet;
 use tonic::Status;
 
 use crate::bootstrap::discovery::standing_of;
-use crate::bootstrap::evidence::{Answer, Caller, Invitation, Peer};
 use crate::bootstrap::join_failures::JoinFailures;
-use crate::bootstrap::origin;
 use crate::bootstrap::peer_port::introduce;
 use crate::directory::identity::Identity;
 use crate::ending::Restart;
@@ -92,7 +91,7 @@ impl Inquiry {
             if !is_unused() {
                 return;
             }
-            if let Some(peer) = origin::objector(&self.ask_all().await).filter(|_| is_unused()) {
+            if let Some(peer) = start::objector(&self.ask_all().await).filter(|_| is_unused()) {
                 return restart.request(&format!(
                     "this member is empty, and {} shows that a cluster exists",
                     peer.name

@@ -2,14 +2,13 @@
 
 use std::time::{Duration, Instant};
 
+use kvorum_node::start::{Answer, Backup, Caller, Calling, OnDisk, Peer, Question, Wish};
 use kvorum_options::MemberOptions;
 use kvorum_proto::current::SurveyRequest;
 
 use super::inquiry::Inquiry;
 use super::volume::Volume;
 use super::{GRACE, Waiting};
-use crate::bootstrap::evidence::{Answer, Backup, Caller, Calling, OnDisk, Peer, Wish};
-use crate::bootstrap::origin::Question;
 use crate::bootstrap::{initial, standby};
 use crate::directory::others;
 use crate::ending::StartError;
@@ -77,7 +76,7 @@ impl Waiting<'_, '_> {
 
     fn inquire(&mut self, volume: &Volume) -> Result<Vec<Peer>, StartError> {
         let options = &volume.options;
-        let has_data = matches!(self.evidence.on_disk, OnDisk::Member(_) | OnDisk::Damaged(_));
+        let has_data = self.evidence.on_disk.cluster().is_some();
         let identity = match &volume.identity {
             _ if self.evidence.wish == Wish::Join && !has_data => {
                 self.context.unless_stopped(await_names(&others(options)))?;

@@ -6,17 +6,17 @@ use std::path::{Path, PathBuf};
 
 use kvorum_node::discovery::{Content, Evidence, Holding, Owner};
 use kvorum_node::history::History;
+use kvorum_node::start::{Files, Invitation, OnDisk, Wish};
 use kvorum_options::MemberOptions;
 use kvorum_wal::RealDisk;
 
 use super::founded_file;
-use crate::bootstrap::evidence::{Invitation, OnDisk, Wish};
-use crate::bootstrap::initial;
+use crate::bootstrap::{evidence, initial};
 use crate::directory::claim::Claim;
 use crate::directory::identity::Identity;
 use crate::directory::notes::{MET_OTHER, MetOther, Notes, REMOVED, REMOVED_ID, USED};
 use crate::directory::placement::{self, refuse_nested_cluster, refuse_unfinished_restore};
-use crate::directory::{self, aside, identity_error};
+use crate::directory::{self, aside, duplicate, identity_error, yielded};
 use crate::ending::StartError;
 use crate::member::stored::{self, StoredReplica};
 
@@ -103,44 +103,24 @@ impl Volume {
         let Some(identity) = &self.identity else {
             return OnDisk::Nothing;
         };
-        let member = OnDisk::Member(identity.cluster_uuid);
-        if self.damage.is_some() {
-            return OnDisk::Damaged(identity.cluster_uuid);
-        }
-        if !self.options.may_wait() {
-            return if identity.started {
-                member
-            } else {
-                OnDisk::Identity
-            };
-        }
-
         let planned = initial::identity(&self.options, identity.incarnation);
-        let is_as_planned = identity.member == planned.member && identity.token_hash == planned.token_hash;
-        let fits = match wish {
-            Wish::Join | Wish::JoinThrough => false,
-            Wish::Discover(own) => {
-                let is_alone = matches!(self.options.roster(), Ok(Some(roster)) if roster.size == 1);
-                is_as_planned
-                    && own == 0
-                    && (is_alone || self.memory.is_some())
-                    && !self.options.formation.has_initial_data()
-            }
-            Wish::None | Wish::Standby | Wish::Found => is_as_planned,
+        let files = Files {
+            cluster_uuid: identity.cluster_uuid,
+            initial_members: identity.initial_members.len(),
+            is_started: identity.started,
+            is_restored: identity.is_restored(),
+            is_as_planned: identity.member == planned.member && identity.token_hash == planned.token_hash,
+            is_damaged: self.damage.is_some(),
+            is_barred: self.bar().is_some(),
         };
-        // A cluster of one keeps even an empty store for as long as it is meant to be alone.
-        let stays_alone =
-            matches!(wish, Wish::None | Wish::Standby | Wish::Found) && planned.initial_members.len() == 1;
-        let may_be_unused = match identity.initial_members.len() {
-            0 => false,
-            1 => !identity.started || !stays_alone,
-            _ => identity.cluster_uuid == 0,
-        };
-        match may_be_unused && !identity.is_restored() && self.is_unused(identity) {
-            true if fits => OnDisk::Unused,
-            true => OnDisk::Outdated,
-            false => member,
-        }
+        let plan = evidence::plan(&self.options, wish, self.memory.is_some());
+        files.worth(&plan, || self.is_unused(identity))
+    }
+
+    /// Why the member must not run with its data, and what to do.
+    pub(super) fn bar(&self) -> Option<String> {
+        let identity = self.identity.as_ref()?;
+        yielded::objection(self.dir(), identity).or_else(|| duplicate::objection(self.dir(), identity))
     }
 
     /// Files that cannot be read count as used. The start reports what is wrong with them.

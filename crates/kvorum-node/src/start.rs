@@ -6,17 +6,23 @@
 //!
 //! [`choose`] asks for the evidence that it lacks, so a start sends only the questions whose answers matter.
 
+#![allow(
+    missing_docs,
+    reason = "many variants and fields are described by their names"
+)]
+
+mod evidence;
+mod on_disk;
 #[cfg(test)]
 mod tests;
 
-use kvorum_follow::SourceKind;
-use kvorum_node::discovery::{self, Standing};
-
-use super::evidence::{Answer, Backup, Caller, Calling, Evidence, Invitation, OnDisk, Peer, Wish};
+pub use self::evidence::{Answer, Backup, Caller, Calling, Evidence, Invitation, Peer, Primary, Wish};
+pub use self::on_disk::{Files, OnDisk, Plan};
+use crate::discovery::{self, Standing};
 
 /// Where the data comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Origin {
+pub enum Origin {
     /// The member's own directory.
     Own,
     /// A snapshot of the etcd that this cluster is to copy. A standby of kvorum is founded empty, and filled through its log.
@@ -33,7 +39,7 @@ pub(super) enum Origin {
 
 /// Why a member waits. An obstacle may go away without a restart of the member.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Obstacle {
+pub enum Obstacle {
     /// The answer of this peer shows that a cluster exists, or has existed.
     Peer(Peer),
     /// This member, or the one with this ordinal, has data that was set aside.
@@ -55,9 +61,11 @@ pub(super) enum Obstacle {
     Discovery(discovery::Obstacle),
 }
 
-/// Why a member without data does not start.
+/// Why a member does not start.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Refusal {
+pub enum Refusal {
+    /// See [`OnDisk::Barred`].
+    Barred,
     NoWish,
     StandbyOfSeveral,
     /// Its members could not meet while the client port waits for the first copy.
@@ -67,7 +75,7 @@ pub(super) enum Refusal {
 
 /// Evidence that the choice lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Question {
+pub enum Question {
     Peers,
     Backup,
     /// Listen for calls of a running cluster.
@@ -77,7 +85,11 @@ pub(super) enum Question {
 
 /// What to do next.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub enum Step {
+    /// Take over the files of etcd, or continue with that.
+    Adopt,
+    /// Lock the directory, and read it.
+    Lock,
     Ask(Question),
     /// Ask the initial members for their names, which complete the options.
     LearnNames,
@@ -90,20 +102,24 @@ pub(super) enum Step {
     Refuse(Refusal),
 }
 
-pub(super) fn choose(evidence: &Evidence) -> Step {
+/// The next step of a starting member.
+pub fn choose(evidence: &Evidence) -> Step {
     let joins_through = evidence.wish == Wish::JoinThrough && evidence.successor.is_none();
-    let asks_peers = match evidence.on_disk {
-        OnDisk::Member(_) | OnDisk::Damaged(_) => evidence.may_wait,
-        _ => evidence.wish == Wish::Join || evidence.may_wait && !joins_through,
+    let asks_peers = match evidence.on_disk.cluster() {
+        Some(_) => evidence.may_wait,
+        None => evidence.wish == Wish::Join || evidence.may_wait && !joins_through,
     };
     let peers = evidence.peers.as_deref().unwrap_or_default();
     match (evidence.on_disk, evidence.wish) {
+        (OnDisk::Etcd, _) => Step::Adopt,
+        (OnDisk::Unlocked, _) => Step::Lock,
         _ if evidence.lacks_names => Step::LearnNames,
         (OnDisk::Outdated, _) => Step::Discard,
         (_, Wish::Discover(own)) => discover(evidence, own),
         _ if asks_peers && evidence.peers.is_none() => Step::Ask(Question::Peers),
         (OnDisk::Member(uuid), _) => replacement(uuid, peers).unwrap_or(Step::Take(Origin::Own)),
         (OnDisk::Damaged(uuid), _) => replacement(uuid, peers).unwrap_or(Step::Wait(Obstacle::DamagedLog)),
+        (OnDisk::Barred(uuid), _) => replacement(uuid, peers).unwrap_or(Step::Refuse(Refusal::Barred)),
         _ => without_data(evidence, peers),
     }
 }
@@ -164,11 +180,11 @@ fn begin_standby(evidence: &Evidence, peers: &[Peer]) -> Step {
             Some(peer) => Step::Wait(Obstacle::Peer(peer.clone())),
             None => Step::Ask(Question::Source),
         },
-        (_, Some(SourceKind::Etcd)) if !is_alone => Step::Refuse(Refusal::StandbyOfSeveral),
-        (_, Some(SourceKind::Etcd)) if evidence.has_store_elsewhere => {
+        (_, Some(Primary::Etcd)) if !is_alone => Step::Refuse(Refusal::StandbyOfSeveral),
+        (_, Some(Primary::Etcd)) if evidence.has_store_elsewhere => {
             Step::Refuse(Refusal::StandbyWithStoreElsewhere)
         }
-        (_, Some(SourceKind::Etcd)) => Step::Take(Origin::Standby),
+        (_, Some(Primary::Etcd)) => Step::Take(Origin::Standby),
         _ if !is_alone && evidence.shares_peer_port => Step::Refuse(Refusal::StandbyWithOnePort),
         _ => bootstrap(evidence, peers),
     }
@@ -206,7 +222,7 @@ fn bootstrap(evidence: &Evidence, peers: &[Peer]) -> Step {
 }
 
 /// A peer whose answer shows that this member must not run as an initial member. One with a leader comes first.
-pub(super) fn objector(peers: &[Peer]) -> Option<&Peer> {
+pub fn objector(peers: &[Peer]) -> Option<&Peer> {
     let is_welcome = peers.iter().any(Peer::welcomes);
     let has_cluster = |peer: &Peer| matches!(peer.answer, Answer::OtherCluster | Answer::HasData);
     peers
@@ -269,12 +285,12 @@ fn discover(evidence: &Evidence, own: usize) -> Step {
         }
     }
     match suggested {
+        Return if matches!(evidence.on_disk, OnDisk::Barred(_)) => Step::Refuse(Refusal::Barred),
         Return => Step::Take(Origin::Own),
         Found => Step::Take(Origin::Initial),
         Join(leader, uuid) => Step::Take(Origin::Discovered { leader, uuid }),
         Retire => Step::Retire,
         Wait(OtherCluster(_)) if evidence.on_disk == OnDisk::Unused => Step::Discard,
         Wait(obstacle) => Step::Wait(Obstacle::Discovery(obstacle)),
-        step => unreachable!("{step:?} is not carried out"),
     }
 }
