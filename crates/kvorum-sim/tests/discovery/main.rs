@@ -1,4 +1,4 @@
-//! Lives of clusters that look after themselves (`kvorum_node::discovery`), with whole replicas. An operator installs, resizes and
+//! Lives of clusters that look after themselves (`kvorum_node::start`), with whole replicas. An operator installs, resizes and
 //! installs anew; pods crash, start late, cannot be reached, lose their volumes, get them late, or get old copies of them.
 //! `KVORUM_SIM_LIVES` sets the number of worlds.
 //!
@@ -39,6 +39,7 @@ impl Life {
             size: 1,
             level: FEATURE_LEVEL,
             can_remember: random.one_in(2) || bug == Some(Bug::Forgets),
+            has_backup: bug.map_or(seed % 4 == 3, |bug| bug == Bug::IgnoresBackup),
             preferred,
             last_resort,
         };
@@ -236,6 +237,8 @@ impl Life {
                 world.pods[at].remembers = false;
             }
         }
+        // A careless operator permits a new cluster after a total loss. Only the backup then prevents it.
+        world.is_permitting |= world.backup().is_some() && count >= world.replicas as u64;
         // A cluster that shrinks while voters lack their data may be left without a majority.
         if self.is_gentle && count > 0 {
             self.settle(false);
@@ -248,7 +251,7 @@ impl Life {
         let end = world.now + world.random.below(12 * SECOND);
         // Worlds with a planted bug more often get what brings it out, so that few of them are needed.
         let favoured: &[u64] = match world.bug {
-            Some(Bug::Forgets | Bug::PermissionStays) => &[12],
+            Some(Bug::Forgets | Bug::PermissionStays | Bug::IgnoresBackup) => &[12],
             Some(Bug::SameToken | Bug::NoteById) => &[8, 19],
             Some(Bug::StopsEarly) => &[8],
             Some(Bug::LooksOnce) => &[15],
@@ -481,6 +484,7 @@ fn planted_bugs_are_found() {
         (Bug::NoteById, "stale note"),
         (Bug::LooksOnce, "writes over data"),
         (Bug::IdentityIsData, "without its state"),
+        (Bug::IgnoresBackup, "beside a backup"),
     ] {
         let finds = |seed| {
             Life::new(seed, Some(bug))

@@ -6,11 +6,12 @@ use kvorum_mvcc::{Applied, MemStore, SnapshotSink, StateMachine, Store};
 use kvorum_node::discovery::{Evidence, Holding, Owner, Standing, Wanted};
 use kvorum_node::history::History;
 use kvorum_node::recovery::Replica;
+use kvorum_node::start::{self, Files, OnDisk, Plan, Wish};
 use kvorum_node::{Effect, Input};
 use kvorum_raft::{Micros, Persist};
 use kvorum_wal::SimDisk;
 
-use crate::volume::Volume;
+use crate::volume::{FOUNDER, Volume};
 
 pub const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
 
@@ -22,6 +23,8 @@ pub struct Settings {
     /// The newest feature level of the installed version.
     pub level: u32,
     pub can_remember: bool,
+    /// Whether the cluster writes a backup. Each installation has its own location.
+    pub has_backup: bool,
     pub preferred: Vec<String>,
     pub last_resort: Vec<String>,
 }
@@ -106,6 +109,30 @@ impl Pod {
             .is_some_and(|owner| self.damaged == Some(owner.incarnation));
         evidence.remembers = self.remembers;
         evidence
+    }
+
+    /// What the pod with this ordinal knows before it asks any question.
+    pub fn own_evidence(&self, ordinal: usize) -> start::Evidence {
+        let plan = Plan {
+            wish: Wish::Discover(ordinal),
+            may_wait: true,
+            has_founded_file: self.remembers,
+            ..Plan::default()
+        };
+        let files = self.volume.as_ref().map(|volume| Files {
+            cluster_uuid: if volume.is_named { volume.cluster } else { 0 },
+            initial_members: usize::from(volume.id == FOUNDER),
+            is_started: true,
+            is_damaged: self.damaged == Some(volume.incarnation),
+            ..Files::default()
+        });
+        start::Evidence {
+            wish: plan.wish,
+            may_wait: plan.may_wait,
+            // A member with `--discover` marks its directory as used when it bootstraps.
+            on_disk: files.map_or(OnDisk::Nothing, |files| files.worth(&plan, || false)),
+            ..start::Evidence::default()
+        }
     }
 
     pub fn enter_lobby(

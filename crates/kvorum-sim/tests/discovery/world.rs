@@ -4,8 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_model::{Command, Content, LogEntry, MemberRecord, Origin, PutRequest};
 use kvorum_mvcc::{MemStore, StateMachine};
-use kvorum_node::discovery::{Holding, Obstacle, Step, is_formed, lost_majority, next};
+use kvorum_node::discovery::{self, Holding, Obstacle, Standing, is_formed, lost_majority};
 use kvorum_node::history::History;
+use kvorum_node::start::Obstacle::Discovery;
+use kvorum_node::start::{self, Backup, Question, Step};
 use kvorum_node::{AdminReply, AdminRequest, Effect, Input, NodeStatus, PeerMessage, Proposal};
 use kvorum_raft::{LogId, Message, Micros};
 use kvorum_testkit::Random;
@@ -35,6 +37,8 @@ pub enum Bug {
     LooksOnce,
     /// Every directory with an identity counts as a source for a new cluster.
     IdentityIsData,
+    /// A member takes the backup location for empty.
+    IgnoresBackup,
 }
 
 /// A snapshot on its way.
@@ -305,7 +309,7 @@ impl World {
         }
     }
 
-    fn answer(&self, at: usize, other: usize) -> Option<kvorum_node::discovery::Standing> {
+    fn answer(&self, at: usize, other: usize) -> Option<Standing> {
         let caller = self.pods[at].volume.as_ref().map_or(0, |volume| volume.id);
         let is_heard = at == other || self.is_reachable(at) && self.is_reachable(other);
         self.pods[other].standing(caller, self.now).filter(|_| is_heard)
@@ -337,23 +341,52 @@ impl World {
         if self.looks_again(at) {
             return;
         }
+        let step = self.choose(at, &answers);
         let lobby = self.pods[at].lobby.as_mut().unwrap();
-        match (next(at, &answers), lobby.holding) {
-            (Step::Found, _) => self.start(at, Some((FOUNDER, incarnation, incarnation))),
-            (Step::Return, _) => self.start(at, None),
+        match (step, lobby.holding) {
+            (Step::Take(start::Origin::Initial), _) if self.backup().is_some() => {
+                self.failure = Some(format!("{} bootstraps beside a backup", NAMES[at]));
+            }
+            (Step::Take(start::Origin::Initial), _) => {
+                self.start(at, Some((FOUNDER, incarnation, incarnation)))
+            }
+            (Step::Take(start::Origin::Own), _) => self.start(at, None),
             (Step::Retire, Holding::Data(uuid)) => {
                 lobby.holding = Holding::Obsolete(uuid);
                 self.note_removal(at);
             }
-            (Step::Wait(Obstacle::OtherCluster(_)), _) => {
+            (Step::Wait(Discovery(Obstacle::OtherCluster(_))), _) => {
                 self.pods[at].notes.met_other =
                     self.pods[at].volume.as_ref().map(|volume| volume.incarnation);
             }
-            (Step::Wait(Obstacle::NoLeader(_)), _) => {
+            (Step::Wait(Discovery(Obstacle::NoLeader(_))), _) => {
                 self.has_advised_founding |= lost_majority(&self.settings.token, &answers).is_some();
             }
-            (Step::Join(leader, uuid), _) => self.ask_for_admission(at, incarnation, leader, uuid),
+            (Step::Take(start::Origin::Discovered { leader, uuid }), _) => {
+                self.ask_for_admission(at, incarnation, leader, uuid)
+            }
             _ => {}
+        }
+    }
+
+    /// The cluster whose backup is in the location of this installation.
+    pub fn backup(&self) -> Option<u128> {
+        self.served.filter(|_| self.settings.has_backup)
+    }
+
+    /// Makes the decision of the binary, and answers its questions.
+    fn choose(&self, at: usize, answers: &[Option<Standing>]) -> Step {
+        let mut evidence = self.pods[at].own_evidence(at);
+        loop {
+            match start::choose(&evidence) {
+                Step::Ask(Question::Peers) => evidence.standings = Some(answers.to_vec()),
+                Step::Ask(Question::Backup) => {
+                    let owner = self.backup().filter(|_| self.bug != Some(Bug::IgnoresBackup));
+                    evidence.backup = owner.map_or(Backup::NotFound, Backup::Of);
+                }
+                step @ (Step::Take(_) | Step::Wait(_) | Step::Retire) => return step,
+                step => panic!("{} chooses {step:?}", NAMES[at]),
+            }
         }
     }
 
@@ -421,7 +454,7 @@ impl World {
         let Some(status) = self.status(at) else { return };
         if !status.connected && self.random.one_in(40) {
             let answers: Vec<_> = (0..NAMES.len()).map(|other| self.answer(at, other)).collect();
-            if next(at, &answers) == Step::Retire {
+            if discovery::next(at, &answers) == discovery::Step::Retire {
                 return self.pods[at].stop(self.now + SECOND);
             }
         }
