@@ -214,18 +214,16 @@ impl Participant {
         let standing = &own.standing;
         let question = standing.hosted().map_or(Question::Report, |_| Question::Attend);
         let is_plain_start = matches!(own.data, Data::Unread);
-        let mut questions = ask_all(&self.calls, self.peers(own), question, ANSWER_TIMEOUT);
-        let mut peers = Vec::new();
-        while let Some(answer) = questions.join_next().await {
-            let Ok((_, Ok(report))) = answer else { continue };
-            let works = report.standing.has_leader && report.standing.cluster == standing.cluster;
-            peers.extend((report.token == own.token).then_some(report.standing));
-            // A member whose cluster works follows no successor, so its start need not wait for silent peers.
-            if works && is_plain_start {
-                break;
-            }
-        }
-        peers
+        // A member whose cluster works follows no successor, so its start need not wait for silent peers.
+        let works = |peer: &Report| peer.standing.has_leader && peer.standing.cluster == standing.cluster;
+        let answers = ask_all(&self.calls, self.peers(own), question, ANSWER_TIMEOUT)
+            .until(|(_, report)| is_plain_start && report.as_ref().is_ok_and(works))
+            .await;
+        let reports = answers.into_iter().filter_map(|(_, report)| report.ok());
+        reports
+            .filter(|report| report.token == own.token)
+            .map(|report| report.standing)
+            .collect()
     }
 }
 

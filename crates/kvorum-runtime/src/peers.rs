@@ -25,6 +25,7 @@ mod message_metrics;
 pub(crate) mod older;
 pub(crate) mod outage_log;
 pub(crate) mod patience;
+pub(crate) mod questions;
 pub(crate) mod rebuild;
 pub(crate) mod refusals;
 pub(crate) mod requests;
@@ -49,7 +50,7 @@ use kvorum_proto::kvorum::v1::{
 use kvorum_raft::MessageBody;
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
-use tokio::task::{JoinHandle, JoinSet};
+use tokio::task::JoinHandle;
 use tonic::Status;
 use tonic::transport::Channel;
 
@@ -58,6 +59,7 @@ use self::handshake::encode;
 use self::history::OwnHistory;
 use self::incoming::IncomingStreams;
 use self::lanes::{Answers, Outbox, ResponseTimeout, run_lane};
+use self::questions::ask_all;
 use self::refusals::refusal;
 use crate::clock;
 use crate::ending::OnEnd;
@@ -225,27 +227,23 @@ impl PeerNet {
 
     /// Returns the address of another process that runs with the same data as the sender of `hello`, if one is found.
     async fn find_duplicate(&self, hello: &Hello) -> Option<String> {
-        let mut questions = JoinSet::new();
-        {
-            let links = self.shared.links();
-            for address in links.doubts(hello) {
-                let (question, hello) = (links.question(hello.member), hello.clone());
-                let calls = self.shared.calls.clone();
-                questions.spawn(async move {
-                    let asked = calls.ask(&address, question);
-                    let answer = tokio::time::timeout(DUPLICATE_TIMEOUT, asked).await;
-                    let is_duplicate =
-                        matches!(answer, Ok(Ok(answer)) if Links::is_duplicate(&hello, &answer));
-                    is_duplicate.then_some(address)
-                });
+        let doubts = self.shared.links().doubts(hello);
+        let questions = ask_all(doubts, |address| {
+            let question = self.shared.links().question(hello.member);
+            let hello = hello.clone();
+            let calls = self.shared.calls.clone();
+            async move {
+                let answer = tokio::time::timeout(DUPLICATE_TIMEOUT, calls.ask(&address, question)).await;
+                let is_duplicate = matches!(answer, Ok(Ok(answer)) if Links::is_duplicate(&hello, &answer));
+                is_duplicate.then_some(address)
             }
-        }
-        while let Some(answer) = questions.join_next().await {
-            if let Ok(Some(address)) = answer {
-                return Some(address);
-            }
-        }
-        None
+        });
+        questions
+            .until(Option::is_some)
+            .await
+            .into_iter()
+            .flatten()
+            .next()
     }
 
     /// Checks the Hello that comes with a snapshot, a join request or a forwarded request.

@@ -15,7 +15,6 @@ use kvorum_options::MemberOptions;
 use kvorum_options::formation::Roster;
 use kvorum_options::pace::Pace;
 use kvorum_proto::current::{AdmitRequest, AdmitResponse, SurveyRequest, SurveyResponse};
-use tokio::task::JoinSet;
 use tonic::{Request, Response, Status};
 
 use super::peer_port::{ANSWER_TIMEOUT, ask_once};
@@ -27,6 +26,7 @@ use crate::peers::dial::{Calls, unary};
 use crate::peers::discovery::ADMISSION_TIMEOUT;
 use crate::peers::discovery::message::{decode, number};
 use crate::peers::history::exchange;
+use crate::peers::questions::ask_all;
 
 /// The pause between two surveys of a running member without a leader.
 const RUNNING_PAUSE: Duration = Duration::from_secs(2);
@@ -98,17 +98,17 @@ impl Discovery {
     /// Asks all others at once. The result has the standings by ordinal, with `own` in its place.
     pub(super) async fn survey(&mut self, request: SurveyRequest, own: Standing) -> Vec<Option<Standing>> {
         self.include(own.wanted.len());
-        let mut questions = JoinSet::new();
-        for ordinal in (0..self.failures.len()).filter(|ordinal| *ordinal != self.roster.own) {
+        let others = (0..self.failures.len()).filter(|ordinal| *ordinal != self.roster.own);
+        let questions = ask_all(others, |ordinal| {
             let (calls, peer) = (self.calls.clone(), self.roster.members[ordinal].clone());
-            questions.spawn(async move {
+            async move {
                 let answer = standing_of(&calls, &peer.name, &peer.address.to_string(), request).await;
                 (ordinal, answer)
-            });
-        }
+            }
+        });
         let mut answers = vec![None; self.failures.len()];
         answers[self.roster.own] = Some(own);
-        for (ordinal, answer) in questions.join_all().await {
+        for (ordinal, answer) in questions.all().await {
             match answer {
                 Ok(standing) => {
                     self.include(standing.wanted.len());

@@ -11,6 +11,7 @@ use crate::directory::identity::{Identity, configured_member_id, configured_toke
 use crate::directory::others;
 use crate::ending::StartError;
 use crate::peers::handshake::own_hello;
+use crate::peers::questions::ask_all;
 use crate::peers::refusals::{Ground, forbids};
 
 /// What an initial member tells its callers before it begins.
@@ -107,17 +108,15 @@ pub(super) fn ask_peers(
     // Members that start at once ask each other. This one has no log yet, so it has no objection that they must wait for.
     context.answer_peers(ASKING)?;
 
-    let runtime = context.runtime;
     let hello = own_hello(identity, 0, &kvorum_model::MemberRecord::default());
-    let asked = peers.into_iter().map(|address| {
-        let (calls, hello) = (context.calls.clone(), hello.clone());
-        runtime.spawn(async move { (calls.ask(&address, hello).await, address) })
-    });
+    let ask = |address: String| {
+        let calls = context.calls.clone();
+        let hello = hello.clone();
+        async move { (calls.ask(&address, hello).await, address) }
+    };
+    let answers = context.unless_stopped(async { ask_all(peers, ask).all().await })?;
     let mut beginning = BootstrapRefusals::new(identity.initial_members.len());
-    for answer in asked.collect::<Vec<_>>() {
-        let Ok((answer, address)) = runtime.block_on(answer) else {
-            continue;
-        };
+    for (answer, address) in answers {
         match answer {
             Ok(_) => {}
             Err(status) if forbids(&mut beginning, &status, &address, identity.member) => {

@@ -13,6 +13,7 @@ use crate::bootstrap::context::StartContext;
 use crate::bootstrap::peer_port::introduce;
 use crate::ending::StartError;
 use crate::peers::dial::Calls;
+use crate::peers::questions::ask_all;
 
 /// First and longest pause between two attempts. The pause doubles each time.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
@@ -28,17 +29,20 @@ pub(super) fn learn(
     context: &mut StartContext<'_>,
 ) -> Result<Vec<InitialMember>, StartError> {
     context.answer_peers("waiting for the names of the other initial members")?;
-    context.unless_stopped(ask_all(options, &context.calls))
+    context.unless_stopped(collect(options, &context.calls))
 }
 
-async fn ask_all(options: &MemberOptions, calls: &Calls) -> Vec<InitialMember> {
+async fn collect(options: &MemberOptions, calls: &Calls) -> Vec<InitialMember> {
     let mut initial_members = options.initial_cluster.clone();
     let mut missing = options.unnamed_founders.clone();
     let (mut pause, mut reported) = (BACKOFF.0, None);
     loop {
         let mut still = Vec::new();
-        for address in missing {
-            match ask(calls, &address, &options.name).await {
+        let questions = ask_all(missing.clone(), |address| {
+            ask(calls.clone(), address, options.name.clone())
+        });
+        for (address, answer) in missing.into_iter().zip(questions.all().await) {
+            match answer {
                 Ok(name) if name == options.name => {
                     tracing::info!("{address} is this member");
                     let own = initial_members
@@ -80,8 +84,8 @@ async fn ask_all(options: &MemberOptions, calls: &Calls) -> Vec<InitialMember> {
     }
 }
 
-async fn ask(calls: &Calls, address: &Address, own: &str) -> Result<String, Status> {
-    let name = introduce(calls, &address.to_string(), own).await?.name;
+async fn ask(calls: Calls, address: Address, own: String) -> Result<String, Status> {
+    let name = introduce(&calls, &address.to_string(), &own).await?.name;
     check_name("its name", &name).map_err(|error| Status::unavailable(error.to_string()))?;
     Ok(name)
 }

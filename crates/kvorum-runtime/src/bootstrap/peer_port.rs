@@ -23,6 +23,7 @@ use crate::ending::StartError;
 use crate::listeners::Listeners;
 use crate::peers::dial::{Calls, FRAME_BYTES_MAX, explained, reply_within, unary};
 use crate::peers::older;
+use crate::peers::questions::ask_all;
 use crate::peers::service::FrameStream;
 
 /// How long to wait for the response of one member.
@@ -97,13 +98,8 @@ impl PeerPort {
         runtime: &Handle,
         addresses: &[String],
     ) -> Vec<(String, Found)> {
-        let ask = |address: &String| runtime.spawn(self.clone().ask(calls.clone(), address.clone()));
-        let asked: Vec<_> = addresses.iter().map(ask).collect();
-        let found = asked.into_iter().map(|found| {
-            runtime
-                .block_on(found)
-                .unwrap_or_else(|error| Found::Nothing(error.to_string()))
-        });
+        let ask = |address: &String| self.clone().ask(calls.clone(), address.clone());
+        let found = runtime.block_on(async { ask_all(addresses, ask).all().await });
         addresses.iter().cloned().zip(found).collect()
     }
 

@@ -11,10 +11,10 @@ use kvorum_node::NodeStatus;
 use kvorum_node::discovery::{Content, Size};
 use kvorum_proto::OUTCOME;
 use serde::{Deserialize, Serialize};
-use tokio::task::JoinSet;
 use tonic::{Code, Request, Response};
 
 use crate::peers::dial::{Calls, explained, reply_within, unary};
+use crate::peers::questions::{self, Questions};
 use crate::succession::journal::Dataset;
 use crate::succession::protocol::{Objection, Position, Role, Seat, Seats, Standing, Uuid};
 
@@ -217,11 +217,10 @@ pub(crate) fn ask_all(
     addresses: Addresses,
     question: Question,
     timeout: Duration,
-) -> JoinSet<(String, Result<Report, NoReport>)> {
-    let mut questions = JoinSet::new();
-    for (name, address) in addresses {
+) -> Questions<(String, Result<Report, NoReport>)> {
+    questions::ask_all(addresses, |(name, address)| {
         let calls = calls.clone();
-        questions.spawn(async move {
+        async move {
             let answer = match ask(&calls, &address, question, timeout).await {
                 // A stale address may lead to another member, whose answer must not count twice.
                 Ok(report) if report.standing.name != name => Err(NoReport::Failed(format!(
@@ -231,9 +230,8 @@ pub(crate) fn ask_all(
                 answer => answer,
             };
             (name, answer)
-        });
-    }
-    questions
+        }
+    })
 }
 
 async fn ask(

@@ -19,7 +19,6 @@ use kvorum_node::history::{Difference, History, Membership, Rival, Rivals, Witne
 use kvorum_node::shell::word;
 use kvorum_proto::current::HistoryWitness;
 use kvorum_raft::{Configuration, Index, MEMBERS_MAX, MemberId};
-use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
@@ -29,6 +28,7 @@ use crate::clock;
 use crate::directory::{duplicate, yielded};
 use crate::ending::End;
 use crate::peers::dial::{ROUND_TRIP_TIMEOUT, explained, reply_within, unary};
+use crate::peers::questions::ask_all;
 use crate::peers::refusals::Ground;
 use crate::peers::{PeerNet, Shared};
 
@@ -119,17 +119,16 @@ impl PeerNet {
         while !self.shared.has_replayed() {
             sleep(POLL).await;
         }
-        let mut questions = JoinSet::new();
-        for address in addresses {
+        let questions = ask_all(addresses, |address| {
             let address = address.clone();
             let shared = self.shared.clone();
-            questions.spawn(async move {
+            async move {
                 let channel = shared.calls.channel(&address).await?;
                 reply_within(ROUND_TRIP_TIMEOUT, shared.compare(channel)).await
-            });
-        }
+            }
+        });
         // A difference is recorded, and silence is normal at these addresses.
-        questions.join_all().await;
+        questions.all().await;
         // A member that starts must not serve clients before it has decided whether to yield.
         drop(self.shared.history.examining.lock().await);
     }

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use kvorum_node::peers::{Conclusion, Inquiry, Responder, Verdict};
 use kvorum_node::{Input, PeerMessage};
-use tokio::task::JoinSet;
 
 use crate::clock;
 use crate::ending::End;
+use crate::peers::questions::ask_all;
 use crate::peers::refusals::parse_refusal;
 use crate::peers::{PeerNet, Shared};
 
@@ -34,7 +34,7 @@ impl PeerNet {
     /// answer.
     async fn inquire(self, message: PeerMessage) {
         while !self.shared.is_closed() {
-            self.ask_all().await;
+            self.collect_verdicts().await;
             let status = self.shared.replica.status();
             let inquiry = self.shared.links().inquired(&status.configuration);
             match inquiry {
@@ -52,12 +52,11 @@ impl PeerNet {
     }
 
     /// Sends a Hello to all peers over separate connections, and records the responses.
-    async fn ask_all(&self) {
-        let mut questions = JoinSet::new();
+    async fn collect_verdicts(&self) {
         let peers = self.shared.links().peers(clock::now());
-        for (id, addresses) in peers {
+        let questions = ask_all(peers, |(id, addresses)| {
             let shared = self.shared.clone();
-            questions.spawn(async move {
+            async move {
                 for address in addresses {
                     let hello = shared.links().hello(id);
                     let answer = shared.calls.ask(&address, hello).await;
@@ -74,9 +73,9 @@ impl PeerNet {
                         }
                     }
                 }
-            });
-        }
-        questions.join_all().await;
+            }
+        });
+        questions.all().await;
     }
 }
 

@@ -187,7 +187,7 @@ impl Host {
         let answers = self.runtime.block_on(async {
             await_names(&addresses.values().cloned().collect::<Vec<_>>()).await;
             ask_all(&self.calls, addresses, question, ANSWER_TIMEOUT)
-                .join_all()
+                .all()
                 .await
         });
         answers.into_iter().collect()

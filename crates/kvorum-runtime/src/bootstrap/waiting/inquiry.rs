@@ -1,6 +1,6 @@
 //! The questions of a member without `--discover` to its peers. They change nothing in a running peer.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_model::MemberRecord;
@@ -10,7 +10,6 @@ use kvorum_node::start::{self, Answer, Caller, Invitation, Peer};
 use kvorum_options::MemberOptions;
 use kvorum_proto::REASON;
 use kvorum_proto::current::SurveyRequest;
-use tokio::task::JoinSet;
 use tonic::Status;
 
 use crate::bootstrap::discovery::standing_of;
@@ -21,6 +20,7 @@ use crate::ending::Restart;
 use crate::member::stored::is_before_first_election;
 use crate::peers::dial::Calls;
 use crate::peers::handshake::own_hello;
+use crate::peers::questions::{Questions, ask_all};
 use crate::peers::refusals::{Ground, parse_refusal};
 
 /// How long silent peers may delay the start of a member with data.
@@ -65,22 +65,15 @@ impl Inquiry {
 
     /// The answers of all peers, ordered by name.
     pub(super) async fn ask_all(&self) -> Vec<Peer> {
-        let mut peers = self.questions().join_all().await;
+        let mut peers = self.questions(Duration::MAX).all().await;
         peers.sort_by(|one, other| one.name.cmp(&other.name));
         peers
     }
 
-    /// The answers that arrive within [`BRIEF`], and before a peer accepts this member.
+    /// The answers until a peer accepts this member. A peer counts as silent unless it begins to answer within [`BRIEF`].
     pub(super) async fn ask_briefly(&self) -> Vec<Peer> {
-        let deadline = tokio::time::Instant::now() + BRIEF;
-        let mut questions = self.questions();
-        let mut peers = Vec::new();
-        while let Ok(Some(Ok(peer))) = tokio::time::timeout_at(deadline, questions.join_next()).await
-            && !matches!(peer.answer, Answer::Accepts(_))
-        {
-            peers.push(peer);
-        }
-        peers
+        let accepts = |peer: &Peer| matches!(peer.answer, Answer::Accepts(_));
+        self.questions(BRIEF).until(accepts).await
     }
 
     /// Sends a running initial member back to waiting if a peer objects before the first election. That peer was down at the start.
@@ -100,14 +93,13 @@ impl Inquiry {
         }
     }
 
-    fn questions(&self) -> JoinSet<Peer> {
-        self.peers
-            .iter()
-            .map(|peer| self.clone().ask(peer.clone()))
-            .collect()
+    fn questions(&self, patience: Duration) -> Questions<Peer> {
+        ask_all(&self.peers, |peer| self.clone().ask(peer.clone(), patience))
     }
 
-    async fn ask(self, Caller { name, addresses }: Caller) -> Peer {
+    /// `patience` limits only the first answer. On a long link, an invitation takes several more round trips.
+    async fn ask(self, Caller { name, addresses }: Caller, patience: Duration) -> Peer {
+        let began = Instant::now();
         let mut peer = Peer {
             name,
             ..Peer::default()
@@ -115,7 +107,9 @@ impl Inquiry {
         let mut failures = JoinFailures::default();
         for address in &addresses {
             if let Some(hello) = &self.as_member {
-                peer.answer = self.answer(&peer.name, address, hello).await;
+                let left = patience.saturating_sub(began.elapsed());
+                let answer = tokio::time::timeout(left, self.answer(&peer.name, address, hello)).await;
+                peer.answer = answer.unwrap_or(Answer::Silent);
             }
             let is_refused = peer.knows_member() || peer.answer == Answer::OtherCluster;
             if is_refused || matches!(peer.answer, Answer::Accepts(_)) {

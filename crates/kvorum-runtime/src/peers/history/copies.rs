@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 
 use kvorum_model::Command;
 use kvorum_node::history::{Provenance, Witness};
-use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 
@@ -16,6 +15,7 @@ use super::{exchange, has_quorum};
 use crate::clock;
 use crate::peers::Shared;
 use crate::peers::dial::ROUND_TRIP_TIMEOUT;
+use crate::peers::questions::ask_all;
 
 /// A cluster in which the original runs gets so many election timeouts to show a quorum. A copy may call during an election.
 const ELECTION_TIMEOUTS: u32 = 10;
@@ -60,17 +60,16 @@ impl Shared {
     /// The peers that answer now, and have this member's history.
     async fn running_peers(self: &Arc<Self>) -> Vec<Witness> {
         let addresses = self.links().peers(clock::now());
-        let mut questions = JoinSet::new();
-        for address in addresses.into_values().flatten() {
+        let questions = ask_all(addresses.into_values().flatten(), |address| {
             let shared = self.clone();
-            questions.spawn(async move {
+            async move {
                 let channel = shared.calls.channel(&address).await.ok()?;
                 timeout(ROUND_TRIP_TIMEOUT, shared.peer_behind(channel))
                     .await
                     .ok()?
-            });
-        }
-        questions.join_all().await.into_iter().flatten().collect()
+            }
+        });
+        questions.all().await.into_iter().flatten().collect()
     }
 
     /// The process behind `channel`, if it has this member's history.
