@@ -48,6 +48,14 @@ impl Acquaintance {
         }
     }
 
+    /// The feature level of the cluster. Before the first election, it is the level with which this member would begin.
+    pub(super) fn cluster_level(&self) -> u32 {
+        match self.own.cluster_uuid {
+            0 => self.own.feature_level,
+            _ => self.feature_level,
+        }
+    }
+
     /// Takes over the cluster's new records. Returns the cluster's UUID if it became known.
     pub(super) fn learn(&mut self, cluster: &ClusterState) -> Option<u128> {
         self.members.clone_from(&cluster.members);

@@ -32,7 +32,7 @@ pub struct Hello {
     pub incarnation: u128,
     /// The number of its process; 0 if it only asks.
     pub boot: u64,
-    /// The newest feature level that it runs; 0 if it only asks.
+    /// The newest feature level that it runs; 0 if it only asks. The answer to such a question has the level of the cluster.
     pub feature_level: u32,
     /// Its name.
     pub name: String,

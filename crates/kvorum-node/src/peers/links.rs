@@ -217,17 +217,22 @@ impl Links {
     /// The reason for the refusal.
     pub fn receive(&mut self, hello: &Hello) -> Result<Hello, Rejection> {
         self.judge(hello)?;
-        if hello.member == 0 {
-            let id = self.acquaintance.awaited(hello)?;
-            let mut answer = self.hello(id);
-            answer.others.insert(id, self.acquaintance.recorded_addresses(id));
-            return Ok(answer);
-        }
-        if hello.boot != 0 {
+        if hello.member != 0 && hello.boot != 0 {
             self.take_for(hello, hello.addresses.clone());
             self.meet(hello);
         }
-        Ok(self.hello(hello.member))
+        let mut answer = self.hello(hello.member);
+        if hello.feature_level == 0 {
+            // The caller may be about to create its directory, which an older version must be able to read after a rollback.
+            answer.feature_level = self.acquaintance.cluster_level();
+        }
+        if hello.member == 0 {
+            answer.to = self.acquaintance.awaited(hello)?;
+            answer
+                .others
+                .insert(answer.to, self.acquaintance.recorded_addresses(answer.to));
+        }
+        Ok(answer)
     }
 
     /// Checks the Hello of a request.

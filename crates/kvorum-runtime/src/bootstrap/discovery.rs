@@ -157,6 +157,7 @@ impl Discovery {
             member: answer.get_ref().member_id,
             token_hash: number(&answer.get_ref().token_hash),
             cluster_uuid: uuid,
+            feature_level: 0,
             is_for_own_address: true,
         })
     }

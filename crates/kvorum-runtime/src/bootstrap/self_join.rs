@@ -198,6 +198,7 @@ impl Joiner<'_> {
                         member: id,
                         token_hash: hello.token_hash,
                         cluster_uuid: hello.cluster_uuid,
+                        feature_level: hello.feature_level,
                         is_for_own_address: true,
                     });
                 }

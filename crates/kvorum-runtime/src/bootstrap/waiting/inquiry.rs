@@ -163,6 +163,7 @@ impl Inquiry {
                     member: hello.to,
                     token_hash: hello.token_hash,
                     cluster_uuid: hello.cluster_uuid,
+                    feature_level: hello.feature_level,
                     is_for_own_address: expected_at.any(|at| self.as_joiner.addresses.contains(at)),
                 })
             }
