@@ -6,12 +6,14 @@ use kvorum_model::{Command, Content, LogEntry, MemberRecord, Origin, Setting};
 use kvorum_raft::{Index, MemberChange, MemberId, Micros, Raft, RefuseReason, Token};
 use rustc_hash::FxHashMap;
 
+use self::initial::InitialMembers;
 use self::leaving::Leaving;
 use crate::interface::{AdminError, AdminReply, AdminRequest, Effect};
 use crate::node::{Context, Node};
 use crate::readiness::Readiness;
 
 mod checks;
+mod initial;
 mod leaving;
 mod tokens;
 
@@ -39,6 +41,7 @@ pub(crate) struct Membership {
     /// This member was removed, and has still to apply what it knows to be committed.
     pub(crate) ends: bool,
     leaving: Leaving,
+    initial: InitialMembers,
 }
 
 impl Membership {
@@ -47,6 +50,7 @@ impl Membership {
             pending: FxHashMap::default(),
             ends: false,
             leaving: Leaving::new(raft),
+            initial: InitialMembers::default(),
         }
     }
 }
@@ -193,7 +197,8 @@ impl Node {
         let has_name = |known: &MemberRecord| !new.name.is_empty() && known.name == new.name;
         for known in members.filter(|known| configuration.contains(known.id)) {
             let is_asked_again = match replaced {
-                Some(old) => old == known.id,
+                // A voter may have voted without having published its record, so its replacement needs a new ID.
+                Some(old) => old == known.id && !configuration.is_voter(old),
                 None => known.promote_when_ready == new.promote_when_ready,
             };
             let is_same = has_name(known) && known.peer_addresses == new.peer_addresses;
@@ -412,6 +417,7 @@ impl Node {
             }
             return;
         }
+        self.list_initial_members(context);
         let known = self.cluster.members.get(&self.id());
         let record = MemberRecord {
             promote_when_ready: known.is_some_and(|known| known.promote_when_ready),

@@ -20,6 +20,7 @@ pub(crate) mod handshake;
 pub(crate) mod history;
 mod incoming;
 pub(crate) mod lanes;
+mod late_voters;
 pub(crate) mod membership_check;
 mod message_metrics;
 pub(crate) mod older;
@@ -212,14 +213,18 @@ impl PeerNet {
     pub(super) async fn receive(&self, hello: &Hello) -> Result<Hello, Status> {
         self.judge(hello)?;
         let duplicate = self.find_duplicate(hello).await;
-        let mut links = self.shared.links();
         let answer = match duplicate {
             Some(at) => Err(Rejection::Doubled {
                 member: hello.member,
                 at,
             }),
-            None => links.receive(hello),
+            None => self.shared.links().receive(hello),
         };
+        if hello.member == 0 {
+            let awaited = answer.as_ref().ok().map(|answer| answer.to);
+            self.check_late_voter(hello, awaited).await?;
+        }
+        let links = self.shared.links();
         let answer = answer.map_err(|rejection| refusal(&rejection, links.own().member))?;
         self.follow(&links);
         Ok(answer)

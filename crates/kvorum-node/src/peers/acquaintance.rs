@@ -185,6 +185,10 @@ impl Acquaintance {
             .unwrap_or_default()
     }
 
+    pub(super) fn has_run(&self, id: MemberId) -> bool {
+        self.recorded(id) != 0 || self.seen.contains_key(&id)
+    }
+
     fn recorded(&self, id: MemberId) -> u128 {
         self.members.get(&id).map_or(0, |member| member.incarnation)
     }

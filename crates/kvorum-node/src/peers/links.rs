@@ -303,6 +303,11 @@ impl Links {
         self.outages.has_refusal()
     }
 
+    /// Whether a member has published its record, or has been connected to this process.
+    pub fn has_run(&self, id: MemberId) -> bool {
+        self.acquaintance.has_run(id)
+    }
+
     /// Whether the cluster's records contain this member.
     pub fn is_member(&self, id: MemberId) -> bool {
         self.acquaintance.is_member(id)

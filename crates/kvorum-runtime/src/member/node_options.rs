@@ -7,7 +7,7 @@ use kvorum_model::MemberRecord;
 use kvorum_mvcc::lsm;
 use kvorum_options::MemberOptions;
 
-use crate::directory::identity::Identity;
+use crate::directory::identity::{Identity, initial_members_by_id};
 use crate::ending::StartError;
 
 /// Interval between checkpoints of a lease's remaining TTL, in µs (etcd's default). A lease that expires within one
@@ -73,6 +73,19 @@ pub(super) fn own_record(options: &MemberOptions, identity: &Identity) -> Member
         feature_level: kvorum_mvcc::FEATURE_LEVEL,
         promote_when_ready: false,
     }
+}
+
+/// The initial members as the options describe them, before they have published their own records.
+pub(crate) fn initial_records(options: &MemberOptions) -> Vec<MemberRecord> {
+    initial_members_by_id(options)
+        .into_iter()
+        .map(|(id, member)| MemberRecord {
+            id,
+            peer_addresses: options.initial_member_addresses(&member),
+            name: member.name,
+            ..MemberRecord::default()
+        })
+        .collect()
 }
 
 pub(super) fn store_options(options: &MemberOptions, identity: &Identity) -> lsm::Options {

@@ -47,7 +47,7 @@ use crate::ending::ServeError;
 use crate::ending::StartError;
 use crate::inbox::{InputSender, Notice, NoticeSender};
 use crate::listeners::expiry;
-use crate::member::node_options::{machine_options, own_record, random, store_options};
+use crate::member::node_options::{initial_records, machine_options, own_record, random, store_options};
 use crate::member::roster::{cluster_watcher, initial_members, warn_if_apart};
 use crate::member::shutdown::Ending;
 use crate::peers::dial::{Calls, PINGS};
@@ -86,6 +86,7 @@ impl Member {
         let (wiring, watch_driver) = Wiring::new(options, &recovered, runtime.handle(), audit);
         let standby = standby::open(options, &wiring.handle)?;
         let node = &mut recovered.replica.node;
+        node.expect_initial_members(initial_records(options));
         node.prefer_leaders(
             options.formation.preferred_leaders.clone(),
             options.formation.last_resort_leaders.clone(),
