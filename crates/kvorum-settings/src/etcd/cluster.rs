@@ -182,7 +182,7 @@ pub fn membership(
     serve.cluster_token = values.text("initial-cluster-token").to_owned();
     let listen = urls(values, "listen-peer-urls")?;
     let own = advertised(values, "initial-advertise-peer-urls", &listen[0])?;
-    let own_addresses = peer_addresses("initial-advertise-peer-urls", &own, Url::address)?;
+    let mut own_addresses = peer_addresses("initial-advertise-peer-urls", &own, Url::address)?;
     let joins = match values.text("initial-cluster-state") {
         "new" | "" => false,
         "existing" => true,
@@ -212,6 +212,10 @@ pub fn membership(
         if !joins {
             check_own_urls(&cluster, name, &own)?;
         }
+    }
+    if joins {
+        // As in etcd, the cluster recognizes a joining member by its entry in the list, whatever it advertises.
+        own_addresses = peer_addresses("initial-cluster", listed_urls(&cluster, name), Url::address)?;
     }
     serve.join = joins && !is_known;
     serve.initial_cluster = cluster
@@ -274,12 +278,14 @@ fn check_duplicates(cluster: &Members) -> Result<(), String> {
     }
 }
 
+fn listed_urls<'a>(cluster: &'a Members, name: &str) -> &'a [Url] {
+    let entry = cluster.iter().find(|(known, _)| known == name);
+    &entry.expect("the list was checked for this name").1
+}
+
 /// Checks that this member advertises the same peer URLs that `--initial-cluster` lists for it.
 fn check_own_urls(cluster: &Members, name: &str, own: &[Url]) -> Result<(), String> {
-    let (_, listed) = cluster
-        .iter()
-        .find(|(known, _)| known == name)
-        .expect("the list was checked for this name");
+    let listed = listed_urls(cluster, name);
     if listed == own || is_same_place(listed, own) {
         return Ok(());
     }

@@ -715,3 +715,12 @@ fn member_with_data_ignores_an_initial_cluster_that_peers_could_not_reach() {
     };
     assert!(plan.settings.serve.validate().is_ok());
 }
+
+#[test]
+fn joining_member_is_identified_by_its_own_entry() {
+    let line = "--name b --initial-cluster-state existing --initial-cluster a=http://127.0.0.1:1,b=http://127.0.0.1:2";
+    for advertised in ["", "--initial-advertise-peer-urls http://127.0.0.1:3"] {
+        let serve = served(&format!("{line} {advertised}"));
+        assert_eq!(serve.peer_addresses(), [serve.initial_cluster[1].address.clone()]);
+    }
+}
