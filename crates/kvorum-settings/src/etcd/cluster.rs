@@ -6,7 +6,6 @@ use std::path::PathBuf;
 use kvorum_options::etcd::{Endpoint, EtcdIdentity, Listener, Serves};
 use kvorum_options::{Address, InitialMember, MemberOptions};
 
-use super::IsInitialized;
 use super::flags::find;
 use super::urls::{Scheme, Url, parse_cluster, parse_list};
 use super::values::{ValueSource, Values};
@@ -173,11 +172,7 @@ pub fn directories(values: &Values, serve: &mut MemberOptions, notes: &mut Vec<S
 }
 
 /// Sets the cluster that this member starts or joins.
-pub fn membership(
-    values: &Values,
-    serve: &mut MemberOptions,
-    is_initialized: IsInitialized,
-) -> Result<(), String> {
+pub fn membership(values: &Values, serve: &mut MemberOptions, has_data: bool) -> Result<(), String> {
     let name = &serve.name.clone();
     serve.cluster_token = values.text("initial-cluster-token").to_owned();
     let listen = urls(values, "listen-peer-urls")?;
@@ -189,10 +184,9 @@ pub fn membership(
         other => return Err(format!("unexpected clusterState {other:?}")),
     };
     let alone = || vec![(name.to_owned(), own.clone())];
-    let is_known = is_initialized(&serve.data_dir);
     let cluster = match values.given("initial-cluster").filter(|text| !text.is_empty()) {
         None => alone(),
-        Some(text) => match (read_cluster(text, name), is_known) {
+        Some(text) => match (read_cluster(text, name), has_data) {
             // A member with data does not need `--initial-cluster`, so an invalid value is ignored.
             (Ok(cluster), true) if !is_reachable(&cluster, &own) => alone(),
             (Ok(cluster), _) => cluster,
@@ -200,7 +194,7 @@ pub fn membership(
             (Err(why), false) => return Err(why),
         },
     };
-    if !is_known {
+    if !has_data {
         check_duplicates(&cluster)?;
         if joins && cluster.len() < 2 {
             return Err(
@@ -217,7 +211,7 @@ pub fn membership(
         // As in etcd, the cluster recognizes a joining member by its entry in the list, whatever it advertises.
         own_addresses = peer_addresses("initial-cluster", listed_urls(&cluster, name), Url::address)?;
     }
-    serve.join = joins && !is_known;
+    serve.join = joins && !has_data;
     serve.initial_cluster = cluster
         .iter()
         .map(|(name, urls)| {

@@ -2,7 +2,7 @@
 //!
 //! The table [`FLAGS`] defines the flags, the environment variables, the keys of the configuration file, and the help.
 //! Most unsupported flags are accepted with a warning. Flags that find peers through DNS or a discovery service are
-//! refused: if they were ignored, the member would start a separate cluster.
+//! refused for a member without data: if they were ignored, it would start a separate cluster.
 
 use Group::{Auth, Clustering, Experimental, Kvorum, Logging, Member, Profiling, Security, Tracing, Unsafe};
 use Kind::{Bool, Duration, Int, Text, Texts, Uint, Urls};
@@ -66,7 +66,8 @@ pub enum Support {
     Gate(&'static str),
     /// Accepted, but without effect. The text is the reason.
     Ignored(&'static str),
-    /// Any value but the default is an error. The text tells the user what to do instead.
+    /// Any value but the default is an error. The text tells the user what to do instead. All such flags concern the
+    /// first start, so a member with data only warns about them.
     Refused(&'static str),
     /// A flag that only kvorum has.
     Ours,

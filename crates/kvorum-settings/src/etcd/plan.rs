@@ -59,7 +59,9 @@ pub fn plan(
         until_stdin_closes: values.is_set("until-stdin-closes"),
     };
     rename(&mut values, &mut plan.warnings)?;
-    refuse(&values, &mut plan.warnings)?;
+    cluster::directories(&values, &mut plan.settings.serve, &mut plan.notes);
+    let has_data = is_initialized(&plan.settings.serve.data_dir);
+    refuse(&values, has_data, &mut plan.warnings)?;
     gates(&values, &mut plan.warnings)?;
     logging(&values, &mut plan)?;
     timing(&values, &mut plan.settings.serve)?;
@@ -84,10 +86,9 @@ pub fn plan(
         check_version(version).map_err(|error| error.to_string())?;
         serve.etcd.version = version.to_owned();
     }
-    cluster::directories(&values, serve, &mut plan.notes);
     tls::translate(&values, serve, &mut plan.warnings)?;
     cluster::sockets(&values, serve)?;
-    cluster::membership(&values, serve, is_initialized)?;
+    cluster::membership(&values, serve, has_data)?;
     Ok(plan)
 }
 
@@ -132,12 +133,18 @@ fn rename(values: &mut Values, warnings: &mut Vec<String>) -> Result<(), String>
 
 /// Refuses unsupported flags, and warns about flags that have no effect. Flags with an empty or default value are not
 /// checked.
-fn refuse(values: &Values, warnings: &mut Vec<String>) -> Result<(), String> {
+fn refuse(values: &Values, has_data: bool, warnings: &mut Vec<String>) -> Result<(), String> {
     for (flag, text) in values.all() {
         if is_same(flag.kind, text, flag.default) || text.is_empty() {
             continue;
         }
         match flag.support {
+            Support::Refused(_) if has_data => {
+                warnings.push(format!(
+                    "--{} has no effect: the data directory has data",
+                    flag.name
+                ));
+            }
             Support::Refused(instead) => {
                 return Err(format!("--{} is not yet supported: {instead}", flag.name));
             }

@@ -724,3 +724,14 @@ fn joining_member_is_identified_by_its_own_entry() {
         assert_eq!(serve.peer_addresses(), [serve.initial_cluster[1].address.clone()]);
     }
 }
+
+#[test]
+fn member_with_data_ignores_discovery_with_a_warning() {
+    for flag in REFUSED.split_whitespace() {
+        let planned = plan(values(&format!("--{flag}=x")), ServeSettings::default(), |_| true).unwrap();
+        assert_eq!(
+            planned.warnings,
+            [format!("--{flag} has no effect: the data directory has data")]
+        );
+    }
+}
