@@ -105,10 +105,8 @@ pub enum Step {
 /// The next step of a starting member.
 pub fn choose(evidence: &Evidence) -> Step {
     let joins_through = evidence.wish == Wish::JoinThrough && evidence.successor.is_none();
-    let asks_peers = match evidence.on_disk.cluster() {
-        Some(_) => evidence.may_wait,
-        None => evidence.wish == Wish::Join || evidence.may_wait && !joins_through,
-    };
+    let has_data = evidence.on_disk.cluster().is_some();
+    let asks_peers = evidence.wish == Wish::Join || evidence.may_wait && (has_data || !joins_through);
     let peers = evidence.peers.as_deref().unwrap_or_default();
     match (evidence.on_disk, evidence.wish) {
         (OnDisk::Etcd, _) => Step::Adopt,

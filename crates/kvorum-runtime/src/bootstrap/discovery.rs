@@ -128,12 +128,7 @@ impl Discovery {
 
     /// The history that the leader has applied; an empty one if it does not tell.
     pub(super) async fn history(&self, leader: usize, uuid: u128) -> History {
-        // An empty history differs from no other.
-        let mut own = Witness::default();
-        own.history.uuid = uuid;
-        let question = |channel| exchange(channel, own);
-        let answer = ask_once(&self.calls, &self.address(leader), ANSWER_TIMEOUT, question).await;
-        answer.unwrap_or_default().history
+        history_at(&self.calls, &self.address(leader), uuid).await
     }
 
     /// Asks the leader to admit this member with a new data directory.
@@ -188,6 +183,15 @@ impl Discovery {
             }
         }
     }
+}
+
+/// The history that the member at `address` has applied; an empty one if it does not tell.
+pub(super) async fn history_at(calls: &Calls, address: &str, uuid: u128) -> History {
+    // An empty history differs from no other.
+    let mut own = Witness::default();
+    own.history.uuid = uuid;
+    let answer = ask_once(calls, address, ANSWER_TIMEOUT, |channel| exchange(channel, own)).await;
+    answer.unwrap_or_default().history
 }
 
 /// Asks the member `name` for its standing.

@@ -277,9 +277,7 @@ impl<'a, 'c> Waiting<'a, 'c> {
                 volume.vacate()?;
                 standby::copy_source(&volume.options, self.context)?;
             }
-            Origin::Announced(invitation) => {
-                volume.join(invitation, self.incarnation, &History::default())?
-            }
+            Origin::Announced(invitation) => return self.accept(invitation, volume),
             Origin::Admission(caller) => match (self.seek_admission(caller.as_ref(), volume), caller) {
                 (Err(StartError::Refused(why)), Some(caller)) if self.evidence.may_wait => {
                     self.evidence.calling = Calling::Refusing(caller, why);
@@ -289,6 +287,25 @@ impl<'a, 'c> Waiting<'a, 'c> {
             },
             Origin::Discovered { leader, uuid } => return self.join_leader(leader, uuid, volume),
         }
+        Ok(Round::Done)
+    }
+
+    /// Joins in the place that an operator has made. Earlier data is set aside. Repeated repairs must not fill the disk, so a
+    /// further copy is kept only if the cluster may lack some of it.
+    fn accept(&self, invitation: Invitation, volume: &mut Volume) -> Result<Round, StartError> {
+        let is_further_copy = self.evidence.has_set_aside && self.evidence.on_disk.cluster().is_some();
+        let mut peers = self.evidence.peers.iter().flatten();
+        let inviter = peers.find(|peer| peer.firm_invitation() == Some(invitation));
+        let history = match (&self.inquiry, inviter) {
+            (Some(inquiry), Some(peer)) if is_further_copy => self
+                .context
+                .unless_stopped(inquiry.history(&peer.name, invitation.cluster_uuid))?,
+            _ => History::default(),
+        };
+        if volume.has_changed() {
+            return Ok(Round::Disturbed);
+        }
+        volume.join(invitation, self.incarnation, &history)?;
         Ok(Round::Done)
     }
 

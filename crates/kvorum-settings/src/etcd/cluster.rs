@@ -211,7 +211,8 @@ pub fn membership(values: &Values, serve: &mut MemberOptions, has_data: bool) ->
         // As in etcd, the cluster recognizes a joining member by its entry in the list, whatever it advertises.
         own_addresses = peer_addresses("initial-cluster", listed_urls(&cluster, name), Url::address)?;
     }
-    serve.join = joins && !has_data;
+    // A member with data joins too, if its cluster has removed it and added it again.
+    serve.join = joins && cluster.len() > 1;
     serve.initial_cluster = cluster
         .iter()
         .map(|(name, urls)| {

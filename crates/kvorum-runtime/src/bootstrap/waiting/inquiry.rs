@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_model::MemberRecord;
 use kvorum_node::discovery::{Holding, Standing};
+use kvorum_node::history::History;
 use kvorum_node::peers::{Hello, Verdict};
 use kvorum_node::start::{self, Answer, Caller, Invitation, Peer};
 use kvorum_options::MemberOptions;
@@ -12,7 +13,7 @@ use kvorum_proto::REASON;
 use kvorum_proto::current::SurveyRequest;
 use tonic::Status;
 
-use crate::bootstrap::discovery::standing_of;
+use crate::bootstrap::discovery::{history_at, standing_of};
 use crate::bootstrap::join_failures::JoinFailures;
 use crate::bootstrap::peer_port::introduce;
 use crate::directory::identity::Identity;
@@ -74,6 +75,15 @@ impl Inquiry {
     pub(super) async fn ask_briefly(&self) -> Vec<Peer> {
         let accepts = |peer: &Peer| matches!(peer.answer, Answer::Accepts(_));
         self.questions(BRIEF).until(accepts).await
+    }
+
+    /// The history that the peer `name` has applied; an empty one if it does not tell.
+    pub(super) async fn history(&self, name: &str, uuid: u128) -> History {
+        let peer = self.peers.iter().find(|peer| peer.name == name);
+        match peer.and_then(|peer| peer.addresses.first()) {
+            Some(address) => history_at(&self.calls, address, uuid).await,
+            None => History::default(),
+        }
     }
 
     /// Sends a running initial member back to waiting if a peer objects before the first election. That peer was down at the start.
