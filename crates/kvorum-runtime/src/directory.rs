@@ -14,6 +14,7 @@
 //! Options that start or join a cluster are used only until the log has been created. If the identity says that a log
 //! was created and the log is missing, the member has lost its data and does not start.
 
+pub(crate) mod advice;
 pub(crate) mod aside;
 pub(crate) mod claim;
 mod damaged_log;
@@ -43,12 +44,13 @@ use kvorum_options::MemberOptions;
 use kvorum_wal::disk::{LockError, RealDisk, RealLock};
 use kvorum_wal::{Disk, Recovered, Wal, WalError};
 
+use self::advice::{Loss, way_back};
 use self::claim::{Anchors, Claim};
 use self::damaged_log::restore_store_only;
 use self::damaged_store::describe;
 use self::identity::{Identity, IdentityError};
 use self::log_disk::LogDisk;
-use self::placement::{refuse_strange_content, replace_it};
+use self::placement::refuse_strange_content;
 use self::space::Need;
 use crate::ending::StartError;
 
@@ -76,6 +78,8 @@ pub(crate) struct Directory {
     pub(crate) is_log_damaged: bool,
     /// How an operator replaces this member if its log is damaged.
     replacement: String,
+    /// How this member returns to its cluster after any other loss of data.
+    way_back: String,
     log_dir: Option<PathBuf>,
     store_dir: Option<PathBuf>,
     pub(crate) claim: Claim,
@@ -112,7 +116,8 @@ impl Directory {
             disk: RealDisk,
             log_disk: LogDisk::default(),
             path: options.data_dir.clone(),
-            replacement: damaged_log::replacement(options, &identity.name),
+            replacement: way_back(options, Loss::DamagedLog),
+            way_back: way_back(options, Loss::Data),
             identity,
             begins: false,
             is_log_damaged: false,
@@ -166,7 +171,7 @@ impl Directory {
             "its {part} is gone from {}; mount its disk, or correct --{part}-dir; {after_restore}otherwise this member lost \
              its data: {}; if no other member has the data, restore a backup{or_store}",
             dir.display(),
-            replace_it(&self.identity.name)
+            self.way_back
         ))
     }
 
@@ -297,7 +302,7 @@ impl Directory {
         );
         // The log of a member that is still joining may list only the first member of its cluster.
         if self.identity.initial_members.len() != 1 {
-            why += &format!("; {}", replace_it(&self.identity.name));
+            why += &format!("; {}", self.way_back);
         }
         StartError::Directory { dir, why }
     }

@@ -6,12 +6,10 @@ use std::path::Path;
 use kvorum_mvcc::{LsmStore, StateMachine, lsm};
 use kvorum_node::recovery::stored_base;
 use kvorum_node::shell::word;
-use kvorum_options::MemberOptions;
 use kvorum_raft::Configuration;
 use kvorum_wal::{Recovered, SalvageError, Wal, salvage};
 
 use super::log_disk::LogDisk;
-use super::placement::replace_it;
 use super::{Directory, log_error};
 use crate::ending::StartError;
 
@@ -92,20 +90,6 @@ impl Directory {
         } else {
             format!("{}; if no other member has the data, {restore}", self.replacement)
         }
-    }
-}
-
-/// How the member `name` returns to its cluster without its log.
-pub(super) fn replacement(options: &MemberOptions, name: &str) -> String {
-    if options.formation.discover.is_some() {
-        "let this member wait: it sets its data aside and rejoins once the others have a quorum".to_owned()
-    } else if options.may_wait() && options.initial_cluster.len() > 1 {
-        format!(
-            "run `kvorum member replace {}`, after which this member sets its data aside and rejoins",
-            word(name)
-        )
-    } else {
-        replace_it(name)
     }
 }
 

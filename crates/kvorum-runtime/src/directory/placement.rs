@@ -10,6 +10,7 @@ use kvorum_node::shell::word;
 use kvorum_options::MemberOptions;
 use kvorum_wal::{RealDisk, Wal};
 
+use super::advice::{Loss, way_back};
 use super::aside::{self, is_aside};
 
 /// The entries of a data directory that hold a member's data, besides `identity`.
@@ -20,15 +21,6 @@ pub(crate) const RECOVERY: &str = "recovery";
 pub(crate) const STAGE: &str = ".recovering-";
 /// The entries that a member may create before its log.
 const PRELIMINARY: [&str; 3] = ["lock", "identity", "identity.tmp"];
-
-/// The advice for a member that has lost its data, and so cannot tell whether it has peers.
-pub(crate) fn replace_it(name: &str) -> String {
-    format!(
-        "if its cluster has other members, run `kvorum member replace {}`, then start this member with an empty directory \
-         and --join; keep the old files until it serves",
-        word(name)
-    )
-}
 
 pub(crate) fn log_dir(options: &MemberOptions) -> PathBuf {
     options
@@ -218,7 +210,7 @@ pub(crate) fn refuse_strange_content(options: &MemberOptions, dir: &Path) -> Res
                 "{place} holds `{name}`, but the file `identity` is missing from {}, so the owner of the data is unknown; \
                  mount its disk, restore that file, or {}",
                 options.data_dir.display(),
-                replace_it(&options.name)
+                way_back(options, Loss::Identity)
             ));
         }
         let is_of_etcd = match entry.is_dir() {
