@@ -23,8 +23,8 @@ use kvorum_raft::{Entry, EntryKind};
 use tokio::runtime::Handle;
 
 use crate::directory::log_disk::LogDisk;
-use crate::directory::notes;
 use crate::directory::space::SpaceWatch;
+use crate::directory::{notes, placement};
 use crate::ending::StartError;
 use crate::inbox::{Notice, NoticeSender};
 use crate::peers::PeerNet;
@@ -57,14 +57,8 @@ pub(crate) fn configure(member: &MemberOptions) -> Result<Option<Options>, Start
     (backup.keep, backup.base_interval) = (options.keep, options.base_interval);
     backup.member_dirs = vec![
         member.data_dir.clone(),
-        member
-            .log_dir
-            .clone()
-            .unwrap_or_else(|| member.data_dir.join("log")),
-        member
-            .store_dir
-            .clone()
-            .unwrap_or_else(|| member.data_dir.join("store")),
+        placement::log_dir(member),
+        placement::store_dir(member),
     ];
     Ok(Some(backup))
 }

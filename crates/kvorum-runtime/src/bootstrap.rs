@@ -42,6 +42,7 @@ pub(crate) use self::context::StartContext;
 use self::discovery::Discovery;
 use self::waiting::Waiting;
 use crate::directory::fence::fence;
+use crate::directory::table::ETCD_BACKUP;
 use crate::directory::{is_initialized, others};
 use crate::ending::{End, ServeError, StartError};
 use crate::listeners::ClientListener;
@@ -58,7 +59,7 @@ pub(crate) struct Started {
 
 /// Like [`is_initialized`], but also true for a directory of etcd, which a member with etcd's flags takes over.
 pub fn has_data(dir: &Path) -> bool {
-    is_initialized(dir) || dir.join("member/snap/db").exists() || dir.join(adoption::BACKUP).exists()
+    is_initialized(dir) || dir.join("member/snap/db").exists() || dir.join(ETCD_BACKUP).exists()
 }
 
 /// Starts a member. Some origins wait for other members without a time limit.

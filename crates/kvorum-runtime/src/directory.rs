@@ -17,6 +17,7 @@
 pub(crate) mod advice;
 pub(crate) mod aside;
 pub(crate) mod claim;
+pub(crate) mod contents;
 mod damaged_log;
 pub(crate) mod damaged_store;
 pub(crate) mod duplicate;
@@ -31,8 +32,10 @@ pub(crate) mod moves;
 pub(crate) mod notes;
 pub(crate) mod ownership;
 pub(crate) mod placement;
+pub(crate) mod places;
 pub(crate) mod recovery;
 pub(crate) mod space;
+pub(crate) mod table;
 pub(crate) mod yielded;
 
 use std::path::{Path, PathBuf};
@@ -51,26 +54,33 @@ use self::damaged_store::describe;
 use self::identity::{Identity, IdentityError};
 use self::log_disk::LogDisk;
 use self::placement::refuse_strange_content;
+use self::places::{Part, Places};
 use self::space::Need;
+use self::table::{IDENTITY, LOCK, LOG, STORE};
 use crate::ending::StartError;
 
 /// Whether a directory contains the data of a member. If it does, options that start or join a cluster are ignored.
 pub fn is_initialized(dir: &Path) -> bool {
-    let identity = Identity::load(&RealDisk, dir);
+    let identity = read_identity(dir);
     matches!(identity, Ok(Some(identity)) if identity.started)
 }
 
 /// The UUID of the cluster whose data a directory contains, if it is known and readable. The member may be running.
 pub fn cluster_in(dir: &Path) -> Option<u128> {
-    let identity = Identity::load(&RealDisk, dir).ok()??;
+    let identity = read_identity(dir).ok()??;
     Some(identity.cluster_uuid).filter(|uuid| *uuid != 0)
+}
+
+/// Reads the identity of the member in a data directory, wherever its root is.
+pub(crate) fn read_identity(data_dir: &Path) -> Result<Option<Identity>, IdentityError> {
+    Identity::load(&RealDisk, &Places::at(data_dir).root())
 }
 
 /// An open and locked data directory.
 pub(crate) struct Directory {
     pub(crate) disk: RealDisk,
     pub(crate) log_disk: LogDisk,
-    pub(crate) path: PathBuf,
+    pub(crate) places: Places,
     pub(crate) identity: Identity,
     /// Whether the log was created during this startup.
     begins: bool,
@@ -80,8 +90,6 @@ pub(crate) struct Directory {
     replacement: String,
     /// How this member returns to its cluster after any other loss of data.
     way_back: String,
-    log_dir: Option<PathBuf>,
-    store_dir: Option<PathBuf>,
     pub(crate) claim: Claim,
 }
 
@@ -90,8 +98,7 @@ impl Directory {
     pub(crate) fn open(options: &MemberOptions) -> Result<Directory, StartError> {
         let unusable = |why: String| StartError::directory(options, why);
         let claim = prepare(options)?;
-        let known =
-            Identity::load(&RealDisk, &options.data_dir).map_err(|error| unusable(error.to_string()))?;
+        let known = read_identity(&options.data_dir).map_err(|error| unusable(error.to_string()))?;
         let Some(known) = known else {
             refuse_any_content(options)?;
             return Err(unusable(
@@ -115,14 +122,13 @@ impl Directory {
         Directory {
             disk: RealDisk,
             log_disk: LogDisk::default(),
-            path: options.data_dir.clone(),
+            places: Places::of(options),
             replacement: way_back(options, Loss::DamagedLog),
             way_back: way_back(options, Loss::Data),
             identity,
             begins: false,
             is_log_damaged: false,
-            log_dir: options.log_dir.clone(),
-            store_dir: options.store_dir.clone(),
+
             claim,
         }
     }
@@ -144,7 +150,7 @@ impl Directory {
 
     fn unusable(&self, why: String) -> StartError {
         StartError::Directory {
-            dir: self.path.clone(),
+            dir: self.places.data.clone(),
             why,
         }
     }
@@ -152,7 +158,7 @@ impl Directory {
     /// The error for a missing `log` or `store`, which was expected in `dir`.
     fn gone(&self, part: &str, dir: &Path) -> StartError {
         // A restore writes into the data directory, and `mv` nests a directory in one that exists.
-        let misplaced = [self.path.join(part), dir.join(part)]
+        let misplaced = [self.places.entry(part), dir.join(part)]
             .into_iter()
             .find(|other| other != dir && other.is_dir());
         let after_restore = match misplaced {
@@ -163,7 +169,7 @@ impl Directory {
             _ => String::new(),
         };
         let or_store = if part == "log" {
-            format!(", or run {}", restore_store_only(&self.path))
+            format!(", or run {}", restore_store_only(&self.places.data))
         } else {
             String::new()
         };
@@ -178,7 +184,7 @@ impl Directory {
     /// Refuses to go on with another store, or with none, while the member's own lies in the data directory.
     fn refuse_overlooked_store(&self, recovered: &Recovered) -> Result<(), StartError> {
         let configured = self.store_dir();
-        let usual = self.path.join("store");
+        let usual = self.places.entry(STORE);
         if !usual.join("CURRENT").exists() || usual.canonicalize().ok() == configured.canonicalize().ok() {
             return Ok(());
         }
@@ -220,7 +226,12 @@ impl Directory {
 
     fn open_existing_log(&self) -> Result<(Wal<LogDisk>, Recovered), WalError> {
         let mark = self.identity.log_mark();
-        Wal::open(self.log_disk.clone(), &self.log_dir(), self.log_options(), &mark)
+        Wal::open(
+            self.log_disk.clone(),
+            &self.log_dir(),
+            self.places.log_options(),
+            &mark,
+        )
     }
 
     fn create_log_if_new(&mut self) -> Result<(), StartError> {
@@ -238,7 +249,8 @@ impl Directory {
                 founding_write(&self.identity.initial_members)
             };
             let disk = self.log_disk.clone();
-            let mut wal = Wal::create(disk, &dir, self.log_options(), &mark, &first).map_err(log_error)?;
+            let mut wal =
+                Wal::create(disk, &dir, self.places.log_options(), &mark, &first).map_err(log_error)?;
             wal.prepare_next().map_err(log_error)?;
             wal.close().map_err(log_error)?;
             self.begins = true;
@@ -308,17 +320,17 @@ impl Directory {
     }
 
     pub(crate) fn log_dir(&self) -> PathBuf {
-        self.log_dir.clone().unwrap_or_else(|| self.path.join("log"))
+        self.places.dir(Part::Log)
     }
 
     pub(crate) fn store_dir(&self) -> PathBuf {
-        self.store_dir.clone().unwrap_or_else(|| self.path.join("store"))
+        self.places.dir(Part::Store)
     }
 
     /// The free space that the log and the store each need to recover from a full disk.
     pub(crate) fn needs(&self, options: &MemberOptions) -> (Need, Need) {
         let log = Need {
-            bytes: self.log_options().segment_bytes,
+            bytes: self.places.log_options().segment_bytes,
             dir: self.log_dir(),
         };
         let store = Need {
@@ -328,14 +340,10 @@ impl Directory {
         (log, store)
     }
 
-    fn log_options(&self) -> kvorum_wal::Options {
-        log_options(self.log_dir.is_some(), &self.path)
-    }
-
     pub(crate) fn store_identity(&self) -> Result<(), StartError> {
         self.check_claim()?;
-        let stored = self.identity.store(&self.disk, &self.path);
-        stored.map_err(|error| identity_error(&self.path, error))
+        let stored = self.identity.store(&self.disk, &self.places.root());
+        stored.map_err(|error| identity_error(&self.places.data, error))
     }
 }
 
@@ -379,8 +387,9 @@ pub(crate) fn prepare(options: &MemberOptions) -> Result<Claim, StartError> {
         dir: path.clone(),
         why,
     };
+    let places = Places::of(options);
     // Reject a directory with another program's files before changing its mode or creating the lock file.
-    let is_known = ["lock", "identity"].iter().any(|own| path.join(own).exists());
+    let is_known = places.entry(LOCK).exists() || places.has_identity();
     if !is_known && std::fs::read_dir(&path).is_ok() {
         refuse_strange_content(options, &path).map_err(directory_error)?;
     }
@@ -403,8 +412,8 @@ pub(crate) fn prepare(options: &MemberOptions) -> Result<Claim, StartError> {
             ))
         })?;
     }
-    for part in ["lock", "identity", "log", "store"] {
-        ownership::check(&path.join(part)).map_err(directory_error)?;
+    for part in [LOCK, IDENTITY, LOG, STORE] {
+        ownership::check(&places.entry(part)).map_err(directory_error)?;
     }
     for elsewhere in [&options.log_dir, &options.store_dir].into_iter().flatten() {
         ownership::check(elsewhere).map_err(directory_error)?;
@@ -433,24 +442,13 @@ pub(crate) fn prepare(options: &MemberOptions) -> Result<Claim, StartError> {
 /// Keeps other processes away from a data directory.
 pub(crate) fn lock(dir: &Path) -> Result<RealLock, StartError> {
     let dir = dir.to_owned();
-    RealDisk.lock(&dir.join("lock")).map_err(|error| match error {
+    RealDisk.lock(&dir.join(LOCK)).map_err(|error| match error {
         LockError::Held { pid } => StartError::InUse { dir, pid },
         LockError::Io(error) => StartError::Directory {
             dir,
             why: format!("cannot be locked: {error}; make this user its owner"),
         },
     })
-}
-
-/// The log's options. Even an empty log preallocates four segments, so segments are half the default size to save
-/// disk space.
-pub(crate) fn log_options(is_elsewhere: bool, data_dir: &Path) -> kvorum_wal::Options {
-    kvorum_wal::Options {
-        segment_bytes: 32 << 20,
-        // If the log is in another directory, the file `vote` is next to the identity.
-        vote_dir: is_elsewhere.then(|| data_dir.to_owned()),
-        ..kvorum_wal::Options::default()
-    }
 }
 
 /// Converts a log error to a startup error. For a full disk, includes how much free space the member needs.

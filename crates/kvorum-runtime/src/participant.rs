@@ -17,7 +17,6 @@ use kvorum_api::grpc::routes::RoutesBuilder;
 use kvorum_api::grpc::service::Service;
 use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_options::{InitialMember, MemberOptions};
-use kvorum_wal::RealDisk;
 use tokio::sync::Notify;
 use tonic::{Request, Response, Status};
 
@@ -28,6 +27,7 @@ use crate::directory::free::Free;
 use crate::directory::identity::Identity;
 use crate::directory::moves::entries;
 use crate::directory::placement::{log_dir, store_dir};
+use crate::directory::read_identity;
 use crate::peers::dial::Calls;
 use crate::succession::journal::{self, Journal, PROPOSAL, Proposal, VISIT};
 use crate::succession::protocol::{Objection, Standing, Uuid};
@@ -119,7 +119,7 @@ impl Participant {
     }
 
     fn identity(&self) -> io::Result<Option<Identity>> {
-        Identity::load(&RealDisk, &self.options.data_dir).map_err(io::Error::other)
+        read_identity(&self.options.data_dir).map_err(io::Error::other)
     }
 
     fn report(&self) -> io::Result<Report> {

@@ -13,22 +13,20 @@ use kvorum_node::recovery::{is_removal_final, sole_voter_write_at};
 use kvorum_options::MemberOptions;
 use kvorum_raft::Configuration;
 use kvorum_wal::Write;
-use kvorum_wal::disk::replace_file_durably;
 use kvorum_wal::{Disk, RealDisk};
 
 use crate::bootstrap::context::StartContext;
 use crate::bootstrap::peer_port::Found;
 use crate::bootstrap::restore::survivor::copy;
 use crate::bootstrap::{adoption, site_advice};
-use crate::directory::notes::DUPLICATE;
+use crate::directory::notes::{DUPLICATE, FORCE_USED, YIELDED};
 use crate::directory::recovery::apply_log;
-use crate::directory::{Directory, is_initialized, others, yielded};
+use crate::directory::table::{BEFORE_FORCE, IDENTITY, LOG, STORE};
+use crate::directory::{Directory, is_initialized, others};
 use crate::ending::{ServeError, StartError};
 use crate::member::stored;
 use crate::peers::dial::await_names;
 
-/// While this file exists, the flag has no effect. A start without the flag removes it.
-const USED: &str = ".force-new-cluster-used";
 /// How long to look for former peers. Members that start at the same time find each other within it.
 const SEARCH: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(100);
@@ -38,7 +36,7 @@ const FIRST_LEVEL: u32 = 5;
 /// Notes a start without the flag, after which it can act again.
 pub(crate) fn rearm(options: &MemberOptions) {
     // If the file stays, the flag has no effect, and says so.
-    let _ = std::fs::remove_file(options.data_dir.join(USED));
+    let _ = FORCE_USED.remove(&options.data_dir);
 }
 
 /// Makes the member the only one of its cluster, or logs why not. Blocks for a few seconds.
@@ -46,7 +44,7 @@ pub(crate) fn rearm(options: &MemberOptions) {
 /// # Errors
 /// The directory cannot be used, or it is one of etcd whose cluster still works.
 pub(crate) fn run(options: &MemberOptions, context: &mut StartContext<'_>) -> Result<(), ServeError> {
-    let used = options.data_dir.join(USED);
+    let used = FORCE_USED.path(&options.data_dir);
     let unusable = |why: String| StartError::directory(options, why);
     let again = format!(
         "remove the flag; to make it act, delete {} and start again",
@@ -78,8 +76,8 @@ pub(crate) fn run(options: &MemberOptions, context: &mut StartContext<'_>) -> Re
         tracing::error!("--force-new-cluster is refused, and this member starts as usual: {why}; {again}");
     }
     let marked = RealDisk.create_dir(&options.data_dir);
-    let marked = marked.and_then(|()| replace_file_durably(&RealDisk, &used, b""));
-    Ok(marked.map_err(|error| unusable(format!("cannot write {USED}: {error}")))?)
+    let marked = marked.and_then(|()| FORCE_USED.write_text(&options.data_dir, ""));
+    Ok(marked.map_err(|error| unusable(format!("cannot write {}: {error}", FORCE_USED.0)))?)
 }
 
 /// Appends the entry that removes all other members. Returns why it did not, unless there are none.
@@ -117,7 +115,7 @@ fn force(options: &MemberOptions, context: &mut StartContext<'_>) -> Result<Opti
         return Ok(Some(format!(
             "this member's log contains its own removal; force another member, or stop this one and run \
              `kvorum restore {} --data-dir NEW-DIRECTORY --name {}`",
-            directory.path.display(),
+            directory.places.data.display(),
             identity.name
         )));
     }
@@ -144,19 +142,19 @@ fn force(options: &MemberOptions, context: &mut StartContext<'_>) -> Result<Opti
         return Ok(Some(why));
     }
     // A copy with an identity is complete, and may be of another history.
-    let mut names =
-        (write.entries[0].index..).map(|number| directory.path.join(format!("before-force-{number}")));
+    let mut names = (write.entries[0].index..)
+        .map(|number| directory.places.data.join(format!("{BEFORE_FORCE}{number}")));
     let backup = names
-        .find(|name| !name.join("identity").exists())
+        .find(|name| !name.join(IDENTITY).exists())
         .expect("some number is unused");
     keep(&directory, &backup).map_err(|error| StartError::Directory {
-        dir: directory.path.clone(),
+        dir: directory.places.data.clone(),
         why: format!("cannot copy it to {}: {error}; free up space", backup.display()),
     })?;
     append(&mut directory, write)?;
     // The operator has chosen this history. A note that stays names itself at the start.
-    for note in [yielded::FILE, DUPLICATE.0] {
-        let _ = std::fs::remove_file(directory.path.join(note));
+    for note in [YIELDED, DUPLICATE] {
+        let _ = note.remove(&options.data_dir);
     }
     tracing::warn!(
         "forced a new cluster of one; never start the other members on their old data, because a majority of them would take \
@@ -190,13 +188,13 @@ fn keep(directory: &Directory, backup: &Path) -> io::Result<()> {
     // What an interrupted attempt has left.
     let _ = std::fs::remove_dir_all(backup);
     RealDisk.create_dir(backup)?;
-    copy(&directory.log_dir(), &backup.join("log"))?;
-    copy(&directory.store_dir(), &backup.join("store"))?;
+    copy(&directory.log_dir(), &backup.join(LOG))?;
+    copy(&directory.store_dir(), &backup.join(STORE))?;
     directory
         .identity
         .store(&RealDisk, backup)
         .map_err(io::Error::other)?;
-    RealDisk.sync_dir(&directory.path)
+    RealDisk.sync_dir(&directory.places.data)
 }
 
 /// Says how the old cluster shows that it works, or could work; `None` if it does not.

@@ -20,18 +20,18 @@ use kvorum_node::start::{
     self, Backup, Caller, Calling, Evidence, Invitation, Obstacle, OnDisk, Origin, Peer, Step, Wish,
 };
 use kvorum_options::MemberOptions;
-use kvorum_wal::RealDisk;
 
 use self::inquiry::Inquiry;
 use self::volume::Volume;
 use super::context::StartContext;
 use super::discovery::Discovery;
 use super::{adoption, evidence, initial, names, self_join, standby};
+use crate::directory::contents::Contents;
 use crate::directory::fence::fence;
-use crate::directory::identity::Identity;
 use crate::directory::notes::REPLACES;
 use crate::directory::placement::refuse_nested_cluster;
-use crate::directory::{Directory, aside, incarnation};
+use crate::directory::places::Places;
+use crate::directory::{Directory, incarnation};
 use crate::ending::StartError;
 use crate::member::Recovered;
 use crate::participant::{Participant, Settled};
@@ -111,7 +111,7 @@ impl<'a, 'c> Waiting<'a, 'c> {
         let mut damage = None;
         loop {
             // A migration takes its own locks, and one that is refused must leave etcd's directory as it was.
-            self.evidence.on_disk = if is_of_etcd(options) {
+            self.evidence.on_disk = if Contents::read(options).is_ok_and(|contents| contents.is_of_etcd) {
                 OnDisk::Etcd
             } else {
                 OnDisk::Unlocked
@@ -154,7 +154,7 @@ impl<'a, 'c> Waiting<'a, 'c> {
         options: &mut MemberOptions,
         damage: Option<String>,
     ) -> Result<bool, StartError> {
-        if self.evidence.wish == Wish::Found && !options.data_dir.join("identity").exists() {
+        if self.evidence.wish == Wish::Found && !Places::of(options).has_identity() {
             // Opening would create the directory, which must not appear inside that of another member.
             refuse_nested_cluster(&options.data_dir).map_err(|why| StartError::directory(options, why))?;
         }
@@ -230,7 +230,7 @@ impl<'a, 'c> Waiting<'a, 'c> {
             evidence.on_disk,
             OnDisk::Member(1..) | OnDisk::Barred(_) | OnDisk::Damaged(_)
         );
-        evidence.has_set_aside = !aside::list(volume.dir()).is_empty();
+        evidence.has_set_aside = volume.contents().is_some_and(|contents| contents.has_set_aside);
         evidence.is_forced = lobby.is_forced();
         evidence.peers = None;
         evidence.standings = None;
@@ -399,12 +399,4 @@ impl<'a, 'c> Waiting<'a, 'c> {
             }
         }
     }
-}
-
-/// Whether the directory has the files of etcd, or a takeover that has not got the state of its cluster yet.
-fn is_of_etcd(options: &MemberOptions) -> bool {
-    // A member stores the UUID when it has the state of its cluster.
-    let identity = Identity::load(&RealDisk, &options.data_dir);
-    let lacks_state = matches!(identity, Ok(None | Some(Identity { cluster_uuid: 0, .. })));
-    adoption::has_files_of_etcd(options) || (lacks_state && adoption::outcome(options).is_some())
 }

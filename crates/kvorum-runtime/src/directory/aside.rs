@@ -15,17 +15,16 @@ use std::path::{Path, PathBuf};
 use kvorum_options::MemberOptions;
 use kvorum_wal::disk::{RealDisk, sync_parent};
 
-use super::moves::{create_dir, crosses_mount, entries, entries_named, move_into, remove_if_empty, rename};
-use super::yielded;
+use super::moves::{create_dir, crosses_mount, entries, move_into, remove_if_empty, rename};
+use super::places::{Part, Places};
+use super::table::{Fate, SET_ASIDE};
 
-const PREFIX: &str = "set-aside-";
 const MOVING: &str = "identity.moving";
-const VOTE_FILES: [&str; 2] = ["vote", "vote.tmp"];
 
 /// Whether this entry of a directory is data that was set aside.
 pub(crate) fn is_aside(entry: &Path) -> bool {
     let name = entry.file_name().unwrap_or_default();
-    name.as_encoded_bytes().starts_with(PREFIX.as_bytes())
+    name.as_encoded_bytes().starts_with(SET_ASIDE.as_bytes())
 }
 
 /// What is set aside in `dir`.
@@ -41,7 +40,7 @@ pub(crate) fn list(dir: &Path) -> Vec<PathBuf> {
 
 /// Where [`set_aside`] will put the data.
 pub(crate) fn next_place(data_dir: &Path) -> PathBuf {
-    unused(data_dir, PREFIX)
+    unused(data_dir, SET_ASIDE)
 }
 
 /// Moves identity, log and store out of the way of a new member. Returns where they are. The caller has the lock.
@@ -94,73 +93,12 @@ pub(crate) fn unused(dir: &Path, stem: &str) -> PathBuf {
         .expect("no directory has that many entries")
 }
 
-/// A part of a member's data that may have a directory of its own.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Part {
-    Log,
-    Store,
-}
-
-impl Part {
-    fn name(self) -> &'static str {
-        match self {
-            Part::Log => "log",
-            Part::Store => "store",
-        }
-    }
-
-    /// Its directory may also have other files, such as etcd's log.
-    fn owns(self, file: &str) -> bool {
-        match self {
-            Part::Log => {
-                let is_segment = file
-                    .strip_suffix(".log")
-                    .is_some_and(|number| u64::from_str_radix(number, 16).is_ok());
-                is_segment || file.starts_with("spare-") || VOTE_FILES.contains(&file)
-            }
-            Part::Store => ["CURRENT", "g-", "damaged-", "placeholder"]
-                .iter()
-                .any(|own| file.starts_with(own)),
-        }
-    }
-}
-
-/// The directories of a member, as they are configured.
-#[derive(Debug)]
-pub(crate) struct Places {
-    pub(crate) data: PathBuf,
-    pub(crate) log: Option<PathBuf>,
-    pub(crate) store: Option<PathBuf>,
-}
-
 impl Places {
-    fn of(options: &MemberOptions) -> Places {
-        Places {
-            data: options.data_dir.clone(),
-            log: options.log_dir.clone(),
-            store: options.store_dir.clone(),
-        }
-    }
-
-    pub(crate) fn dir(&self, part: Part) -> PathBuf {
-        let configured = match part {
-            Part::Log => &self.log,
-            Part::Store => &self.store,
-        };
-        configured.clone().unwrap_or_else(|| self.data.join(part.name()))
-    }
-
-    pub(crate) fn files(&self, part: Part) -> io::Result<Vec<PathBuf>> {
-        entries_named(&self.dir(part), |file| part.owns(file))
-    }
-
     /// Moves everything but the identity to `aside`. A second call completes an interrupted one.
     pub(crate) fn move_state(&self, aside: &Path) -> io::Result<()> {
         self.move_part(Part::Log, aside)?;
         self.move_part(Part::Store, aside)?;
-        let beside = entries_named(&self.data, |file| {
-            VOTE_FILES.contains(&file) || file == yielded::FILE
-        })?;
+        let beside = self.small_files(Fate::Moves)?;
         move_into(&beside, aside)
     }
 
@@ -198,7 +136,7 @@ impl Places {
 
     /// Makes `link` lead to a new directory in `dir`.
     fn link_into(&self, dir: &Path, link: &Path) -> io::Result<()> {
-        let inside = unused(dir, PREFIX);
+        let inside = unused(dir, SET_ASIDE);
         create_dir(&inside)?;
         // A relative link still works if the volume is mounted elsewhere for a restore.
         let target = match inside.strip_prefix(&self.data) {
@@ -236,11 +174,10 @@ mod tests {
             fs::write(data.join(file), "")?;
         }
         let places = Places {
-            data: data.to_owned(),
             log: Some(data.join("wal")),
-            store: None,
+            ..Places::at(data)
         };
-        let aside = unused(data, PREFIX);
+        let aside = unused(data, SET_ASIDE);
         for _ in 0..2 {
             places.move_state(&aside)?;
             assert_eq!(entries(&data.join("wal"))?, [data.join("wal/0-0.wal")]);

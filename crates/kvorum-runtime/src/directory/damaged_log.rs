@@ -48,7 +48,7 @@ impl Directory {
         match salvage(
             &self.log_disk,
             &self.log_dir(),
-            &self.log_options(),
+            &self.places.log_options(),
             &mark,
             &stored,
         ) {
@@ -77,7 +77,7 @@ impl Directory {
             format!(
                 "restore a backup, or recover the data up to revision {} with {}",
                 machine.revision(),
-                restore_store_only(&self.path)
+                restore_store_only(&self.places.data)
             )
         };
         // The store may not have the latest changes of membership, so the advice names its condition in any case.

@@ -17,15 +17,16 @@ pub(crate) fn note(dir: &Path, incarnation: u128) -> io::Result<()> {
 
 /// Why the member in `dir` must not start, and what to do.
 pub(crate) fn objection(dir: &Path, identity: &Identity) -> Option<String> {
-    (DUPLICATE.read(dir) == Some(identity.incarnation)).then(|| advice(&identity.name))
+    (DUPLICATE.read(dir) == Some(identity.incarnation)).then(|| advice(dir, &identity.name))
 }
 
-pub(crate) fn advice(name: &str) -> String {
+pub(crate) fn advice(dir: &Path, name: &str) -> String {
+    let file = DUPLICATE.path(dir);
     format!(
         "another copy of it was running as member {name}, so this one may lack acknowledged writes; to use this machine, stop the \
          other copy, and run `kvorum member replace {} --peer HOST:PORT`; if that copy is stopped for good and all other members are in sync, you \
          can delete the file `{}` instead",
         word(name),
-        DUPLICATE.0
+        file.strip_prefix(dir).unwrap_or(&file).display()
     )
 }

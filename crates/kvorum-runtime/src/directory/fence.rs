@@ -12,6 +12,8 @@ use kvorum_wal::disk::replace_file_durably;
 use super::moves::{create_dir, entries, rename};
 
 const NAME: &str = "ffffffffffffffff-ffffffffffffffff.wal";
+/// The file in the fence in which a migration records its choice of a founder.
+pub(crate) const CHOICE: &str = "choice";
 /// The fence while it is built or removed.
 const PARTIAL: &str = ".kvorum-fence";
 const README: &str = "kvorum uses this data directory. This entry keeps etcd from starting here, because etcd \
@@ -20,6 +22,11 @@ const README: &str = "kvorum uses this data directory. This entry keeps etcd fro
 /// The fence in the log directory `wal`.
 pub(crate) fn path(wal: &Path) -> PathBuf {
     wal.join(NAME)
+}
+
+/// Whether the fence in `wal` has the record of a migration.
+pub(crate) fn has_choice(wal: &Path) -> bool {
+    path(wal).join(CHOICE).exists()
 }
 
 /// Stores files in the fence, each with its name. A new fence appears with all of them in one step.

@@ -19,7 +19,7 @@ use crate::inbox::InputSender;
 const INTERVAL: Duration = Duration::from_secs(5);
 
 pub(crate) struct LossWatch {
-    data_dir: PathBuf,
+    root: PathBuf,
     identity: Identity,
     anchors: Anchors,
     log: Arc<LogFiles>,
@@ -31,7 +31,7 @@ impl LossWatch {
     /// Call it when the log and the store are open.
     pub(crate) fn new(directory: &Directory, inbox: InputSender) -> Arc<LossWatch> {
         Arc::new(LossWatch {
-            data_dir: directory.path.clone(),
+            root: directory.places.root(),
             identity: directory.identity.clone(),
             anchors: directory.claim.anchors.clone(),
             log: directory.log_disk.files.clone(),
@@ -73,8 +73,8 @@ impl LossWatch {
     }
 
     fn check_files(&self) -> Result<(), LostFile> {
-        LostFile::check(&self.data_dir.join("identity"), |file| {
-            let found = Identity::load_read_only(&self.data_dir).ok().flatten();
+        LostFile::check(&self.root.join("identity"), |file| {
+            let found = Identity::load_read_only(&self.root).ok().flatten();
             file.len() > 0 && found.is_none_or(|found| found.log_mark() == self.identity.log_mark())
         })?;
         self.log.check()?;

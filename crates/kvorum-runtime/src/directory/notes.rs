@@ -5,11 +5,15 @@
 
 use std::fmt::Display;
 use std::io::{self, ErrorKind};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use kvorum_wal::disk::{Disk, RealDisk, replace_file_durably};
+use kvorum_wal::disk::{RealDisk, replace_file_durably};
 
-/// The name of a note's file. Most notes hold one decimal number.
+use super::moves::remove_file;
+use super::places::Places;
+use super::table::{self, Fate, TABLE, Unreadable, Worth};
+
+/// The name of a note's file. Most notes hold one decimal number. Each needs a row in the [table].
 #[derive(Clone, Copy)]
 pub(crate) struct Note(pub(crate) &'static str);
 
@@ -29,8 +33,10 @@ pub(crate) const USED: Note = Note(".used");
 pub(crate) const REJOINED: Note = Note(".rejoined-after-damage");
 /// The incarnation that was started [beside another copy](super::duplicate) of itself.
 pub(crate) const DUPLICATE: Note = Note(".duplicate");
+/// While this empty file exists, `--force-new-cluster` has no effect. A start without the flag removes it.
+pub(crate) const FORCE_USED: Note = Note(".force-new-cluster-used");
 /// Only version 0.3 writes this. Beside an identity that has not started, log and store are those of an earlier identity.
-const OBSOLETE: Note = Note(".obsolete");
+pub(super) const OBSOLETE: Note = Note(".obsolete");
 /// The member has [yielded](super::yielded) to another history.
 pub(crate) const YIELDED: Note = Note("other-history");
 
@@ -70,14 +76,19 @@ impl Notes {
 }
 
 impl Note {
+    /// The note's file. In all methods, `dir` is the data directory.
+    pub(crate) fn path(self, dir: &Path) -> PathBuf {
+        Places::at(dir).entry(self.0)
+    }
+
     fn exists(self, dir: &Path) -> io::Result<bool> {
-        dir.join(self.0)
+        self.path(dir)
             .try_exists()
             .map_err(|error| self.unreadable(error))
     }
 
     fn text(self, dir: &Path) -> io::Result<Option<String>> {
-        match std::fs::read_to_string(dir.join(self.0)) {
+        match std::fs::read_to_string(self.path(dir)) {
             Ok(text) => Ok(Some(text)),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
             Err(error) => Err(self.unreadable(error)),
@@ -108,26 +119,36 @@ impl Note {
         self.write_text(dir, &number.to_string())
     }
 
-    pub(super) fn write_text(self, dir: &Path, text: &str) -> io::Result<()> {
-        replace_file_durably(&RealDisk, &dir.join(self.0), text.as_bytes())
+    pub(crate) fn write_text(self, dir: &Path, text: &str) -> io::Result<()> {
+        replace_file_durably(&RealDisk, &self.path(dir), text.as_bytes())
     }
 
     pub(crate) fn remove(self, dir: &Path) -> io::Result<()> {
         if !self.exists(dir)? {
             return Ok(());
         }
-        std::fs::remove_file(dir.join(self.0))?;
-        RealDisk.sync_dir(dir)
+        remove_file(&self.path(dir))
     }
 }
 
 /// Removes the notes about earlier data, before the directory gets a new identity.
 pub(crate) fn clear(dir: &Path) -> io::Result<()> {
-    [
-        REMOVED, REMOVED_ID, MET_OTHER, REPLACES, BACKUP, OBSOLETE, YIELDED, USED, DUPLICATE,
-    ]
-    .iter()
-    .try_for_each(|note| note.remove(dir))
+    table::small_files()
+        .filter(|entry| entry.worth == Worth::Nothing && entry.fate != Fate::Outlasts)
+        .try_for_each(|entry| Note(entry.name).remove(dir))
+}
+
+/// Fails if a note that could keep the member from running is unreadable.
+pub(super) fn check(dir: &Path) -> io::Result<()> {
+    for entry in TABLE {
+        let note = Note(entry.name);
+        if let Unreadable::Checked(is_valid) = entry.unreadable
+            && note.text(dir)?.is_some_and(|text| !is_valid(&text))
+        {
+            return Err(note.unreadable("it is damaged"));
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -12,28 +12,19 @@ use kvorum_wal::{RealDisk, Wal};
 
 use super::advice::{Loss, way_back};
 use super::aside::{self, is_aside};
+use super::places::{Part, Places};
+pub(crate) use super::table::RECOVERY;
+use super::table::{self, IDENTITY, LOCK, RESTORING, Worth};
 
-/// The entries of a data directory that hold a member's data, besides `identity`.
-const DATA: [&str; 3] = ["log", "store", "vote"];
-/// The directory with the files of `kvorum recover`.
-pub(crate) const RECOVERY: &str = "recovery";
 /// The beginning of the name of a directory in which that command builds new data.
 pub(crate) const STAGE: &str = ".recovering-";
-/// The entries that a member may create before its log.
-const PRELIMINARY: [&str; 3] = ["lock", "identity", "identity.tmp"];
 
 pub(crate) fn log_dir(options: &MemberOptions) -> PathBuf {
-    options
-        .log_dir
-        .clone()
-        .unwrap_or_else(|| options.data_dir.join("log"))
+    Places::of(options).dir(Part::Log)
 }
 
 pub(crate) fn store_dir(options: &MemberOptions) -> PathBuf {
-    options
-        .store_dir
-        .clone()
-        .unwrap_or_else(|| options.data_dir.join("store"))
+    Places::of(options).dir(Part::Store)
 }
 
 /// The command that starts a new cluster from this data directory, quoted for a shell.
@@ -49,12 +40,14 @@ pub(crate) fn rescue_command(data_dir: &Path) -> String {
 /// Whether the directory is the data directory of a member, even of one whose identity is damaged.
 fn is_member(dir: &Path) -> bool {
     const BEGINNING: &[u8; 16] = b"kvorum-identity ";
-    let (identity, mut found) = (dir.join("identity"), [0; 16]);
+    let places = Places::at(dir);
+    let identity = places.entry(IDENTITY);
+    let mut found = [0; 16];
     // Opening a named pipe would block.
     identity.is_file()
         && match std::fs::File::open(identity).and_then(|mut file| file.read_exact(&mut found)) {
             Ok(()) if found == *BEGINNING => true,
-            _ => dir.join("lock").exists() && dir.join("store").exists(),
+            _ => places.entry(LOCK).exists() && places.dir(Part::Store).exists(),
         }
 }
 
@@ -112,13 +105,13 @@ pub(crate) fn refuse_nested_cluster(dir: &Path) -> Result<(), String> {
 
 /// The directory that a restore fills inside an existing data directory.
 pub(crate) fn restoring_inside(dir: &Path) -> PathBuf {
-    dir.join(".restoring")
+    dir.join(RESTORING)
 }
 
 /// The directory that a restore fills if the data directory does not exist yet.
 pub(crate) fn restoring_beside(dir: &Path) -> PathBuf {
     let mut name = dir.file_name().unwrap_or_default().to_owned();
-    name.push(".restoring");
+    name.push(RESTORING);
     dir.with_file_name(name)
 }
 
@@ -148,7 +141,8 @@ pub fn find_data_dir(options: &MemberOptions, former: &Path) -> Result<PathBuf, 
         !found.is_err_and(|error| matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory))
     };
     let holds_data = |dir: &Path| {
-        let mut entries = DATA.iter().chain(&["identity"]).map(|name| dir.join(name));
+        let places = Places::at(dir);
+        let mut entries = table::data().map(|name| places.entry(name));
         entries.any(|entry| exists(&entry) && !holds_nothing(&entry) && !is_configured(options, &entry))
     };
     if std::fs::read_dir(dir).is_err() {
@@ -173,16 +167,14 @@ fn other_entries(options: &MemberOptions, dir: &Path) -> std::io::Result<Vec<Pat
     let entries = std::fs::read_dir(dir)?.map(|entry| Ok(entry?.path()));
     let mut entries = entries.collect::<std::io::Result<Vec<PathBuf>>>()?;
     entries.retain(|entry| {
-        !PRELIMINARY.iter().any(|own| entry.ends_with(own))
-            && !is_configured(options, entry)
-            && !holds_nothing(entry)
+        !entry.ends_with(IDENTITY) && !is_configured(options, entry) && !holds_nothing(entry)
     });
     Ok(entries)
 }
 
 /// Whether the data directory also holds files of other programs, which may depend on its mode.
 pub(crate) fn is_used_by_others(options: &MemberOptions) -> bool {
-    let is_other = |entry: &PathBuf| !DATA.iter().any(|own| entry.ends_with(own));
+    let is_other = |entry: &PathBuf| !table::data().any(|own| entry.ends_with(own));
     options.etcd.identity.is_some()
         && other_entries(options, &options.data_dir).is_ok_and(|entries| entries.iter().any(is_other))
 }
@@ -205,7 +197,7 @@ pub(crate) fn refuse_strange_content(options: &MemberOptions, dir: &Path) -> Res
         // With --log-dir or --store-dir, the data directory alone may be missing.
         let is_part = dir != options.data_dir
             && (dir.join("CURRENT").is_file() || Wal::exists(&RealDisk, dir).unwrap_or(false));
-        if is_part || DATA.iter().any(|own| entry.ends_with(own)) {
+        if is_part || table::data().any(|own| entry.ends_with(own)) {
             return Err(format!(
                 "{place} holds `{name}`, but the file `identity` is missing from {}, so the owner of the data is unknown; \
                  mount its disk, restore that file, or {}",
@@ -245,17 +237,12 @@ pub(crate) fn refuse_strange_content(options: &MemberOptions, dir: &Path) -> Res
 }
 
 /// Whether a directory entry holds no data: hidden entries, sockets, empty directories such as mount points, the file
-/// system's `lost+found`, and `fixtures`, which has the certificates of `--auto-tls`. Data that is set aside, and a
-/// note about it, are in nobody's way.
+/// system's `lost+found`, and what the [table] lists as such. Data that is set aside is in nobody's way.
 pub(crate) fn holds_nothing(entry: &Path) -> bool {
     let name = entry.file_name().unwrap_or_default();
     if is_aside(entry)
-        || name == super::yielded::FILE
-        || (name == RECOVERY && !is_member(entry))
+        || (table::worth(entry) == Some(Worth::Nothing) && !is_member(entry))
         || name == "lost+found"
-        // Space that the log has reserved for its next vote.
-        || name == "vote.tmp"
-        || name == "fixtures"
         || name.as_encoded_bytes().starts_with(b".")
     {
         return true;
@@ -328,7 +315,6 @@ mod tests {
         };
         let aside = "set-aside-1/identity";
         for leftover in [
-            "source-position",
             "before-force-7/identity",
             "etcd-backup/member/snap/db",
             "notes.txt",

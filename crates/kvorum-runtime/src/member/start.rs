@@ -329,7 +329,7 @@ impl Network {
         let history = OwnHistory::new(
             apply.machine().reader(),
             handle.status().commit,
-            directory.path.clone(),
+            directory.places.data.clone(),
         );
         let context = runtime.enter();
         let net = PeerNet::new(

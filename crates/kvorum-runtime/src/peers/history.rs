@@ -339,7 +339,7 @@ impl Shared {
             if let Err(error) = duplicate::note(dir, own.incarnation) {
                 tracing::error!("cannot note in the data directory that it is a second copy: {error}");
             }
-            (self.on_end)(End::Stranger(duplicate::advice(&own.name)));
+            (self.on_end)(End::Stranger(duplicate::advice(dir, &own.name)));
         });
     }
 }

@@ -16,10 +16,10 @@ use tokio::runtime::Runtime;
 
 use crate::bootstrap::peer_port::PeerPort;
 use crate::directory::claim::Claim;
-use crate::directory::identity::Identity;
 use crate::directory::moves::create_dir;
 use crate::directory::placement::RECOVERY;
-use crate::directory::{self, incarnation};
+use crate::directory::places::Places;
+use crate::directory::{self, incarnation, read_identity};
 use crate::ending::StartError;
 use crate::listeners::Listeners;
 use crate::participant::message::{Addresses, NoReport, Question, Report, ask_all};
@@ -123,7 +123,7 @@ impl Host {
             Err(StartError::InUse { .. }) => return Ok(None),
             claim => claim?,
         };
-        let identity = Identity::load(&RealDisk, &options.data_dir).map_err(StartError::other)?;
+        let identity = read_identity(&options.data_dir).map_err(StartError::other)?;
         match &identity {
             Some(identity) if identity.name != options.name => {
                 let why = format!(
@@ -224,7 +224,7 @@ impl Host {
 impl Drop for Host {
     fn drop(&mut self) {
         let dir = &self.options.data_dir;
-        if self.is_stopped() && !dir.join("identity").exists() {
+        if self.is_stopped() && !Places::at(dir).has_identity() {
             // The operator may want to restore into the directory next, and would be told if it is not empty.
             let _ = std::fs::remove_file(dir.join("lock"));
         }

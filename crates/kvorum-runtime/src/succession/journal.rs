@@ -21,6 +21,7 @@ use super::protocol::{Position, Record, Recovery, Uuid};
 use crate::directory::identity::Identity;
 use crate::directory::moves::create_dir;
 use crate::directory::placement::RECOVERY;
+use crate::directory::read_identity;
 
 const JOURNAL: &str = "journal";
 pub(crate) const PROPOSAL: &str = "proposal";
@@ -79,7 +80,7 @@ impl Journal {
 /// The recovery that has created the cluster of the member in this directory, as far as that member knows.
 pub(crate) fn recovery_of(data_dir: &Path) -> Option<Recovery> {
     let decided = Journal::load(data_dir).ok()?.record.decided?;
-    let identity = Identity::load(&RealDisk, data_dir).ok()??;
+    let identity = read_identity(data_dir).ok()??;
     (decided.successor == identity.cluster_uuid).then_some(decided)
 }
 

@@ -15,7 +15,8 @@ use super::protocol::{Recovery, Uuid};
 use crate::directory::identity::Identity;
 use crate::directory::moves::{create_dir, crosses_mount, entries, entries_named, move_into, rename};
 use crate::directory::placement::{RECOVERY, STAGE, log_dir, store_dir};
-use crate::directory::{aside, log_options, notes};
+use crate::directory::places::Places;
+use crate::directory::{aside, notes};
 
 fn stage_name(successor: Uuid) -> String {
     format!("{STAGE}{successor:032x}")
@@ -99,7 +100,7 @@ fn install(options: &MemberOptions, stage: &Path, term: u64) -> io::Result<()> {
     }
     let mut first = founding_write(&identity.initial_members);
     first.hard_state = Some(kvorum_wal::HardState { term, vote: 0 });
-    let log_options = log_options(options.log_dir.is_some(), &options.data_dir);
+    let log_options = Places::of(options).log_options();
     let created =
         Wal::create(RealDisk, &dir, log_options, &identity.log_mark(), &first).and_then(|mut log| {
             log.prepare_next()?;

@@ -11,6 +11,7 @@ use kvorum_options::{MemberOptions, OptionsError};
 use tokio::runtime::Builder;
 use tokio::sync::oneshot;
 
+use crate::directory::places::Places;
 use crate::ending::StartError;
 use crate::succession::journal::recovery_of;
 
@@ -63,7 +64,7 @@ pub(crate) fn has_copy(handle: &ReplicaHandle) -> bool {
 }
 
 async fn on_own_thread(options: &MemberOptions, standby: Arc<Standby>) -> Result<(), String> {
-    let scratch = options.data_dir.clone();
+    let scratch = Places::of(options).root();
     let (mut failure, failed) = oneshot::channel();
     let copy = move || {
         let ended = Builder::new_current_thread().enable_all().build().map(|runtime| {

@@ -5,7 +5,7 @@ use std::path::Path;
 use kvorum_wal::{Disk, RealDisk};
 
 use super::files::Files;
-use crate::directory::{log_options, ownership};
+use crate::directory::ownership;
 
 /// For the small files, and the first tables of the store.
 const MARGIN_BYTES: u64 = 8 << 20;
@@ -51,7 +51,7 @@ pub(super) fn places(files: &Files) -> Result<(), String> {
 
 /// Checks that there is room for the log, and for a store with `data_bytes` of etcd's records.
 pub(super) fn space(files: &Files, data_bytes: u64) -> Result<(), String> {
-    let log = log_options(false, &files.data);
+    let log = files.places.log_options();
     let log_bytes = log.segment_bytes * (log.spare_segments_min as u64 + 2);
     let needs = [
         (existing(&files.log), log_bytes),

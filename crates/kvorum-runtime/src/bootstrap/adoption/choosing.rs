@@ -12,9 +12,7 @@ use kvorum_wal::disk::replace_file_durably;
 
 use super::SwapError;
 use crate::directory::moves::{remove_file, rename};
-
-const OFFERED: &str = ".kvorum-undecided";
-const CHOSEN: &str = ".kvorum-chosen";
+use crate::directory::table::{CHOSEN, UNDECIDED};
 
 /// Makes the cluster take over the etcd data in `data_dir`, although no majority agrees with it.
 ///
@@ -27,19 +25,19 @@ pub fn choose_founder(data_dir: &Path) -> Result<(), SwapError> {
     if data_dir.join(CHOSEN).try_exists()? {
         return Ok(());
     }
-    match data_dir.join(OFFERED).try_exists()? {
-        true => Ok(rename(&data_dir.join(OFFERED), &data_dir.join(CHOSEN))?),
+    match data_dir.join(UNDECIDED).try_exists()? {
+        true => Ok(rename(&data_dir.join(UNDECIDED), &data_dir.join(CHOSEN))?),
         false => Err(SwapError::NoChoiceNeeded),
     }
 }
 
 /// Lets the operator choose this member.
 pub(super) fn offer(data_dir: &Path, rank: Rank) -> io::Result<()> {
-    if names(&data_dir.join(OFFERED), rank) || is_chosen(data_dir, rank) {
+    if names(&data_dir.join(UNDECIDED), rank) || is_chosen(data_dir, rank) {
         return Ok(());
     }
     forget(data_dir)?;
-    replace_file_durably(&RealDisk, &data_dir.join(OFFERED), line(rank).as_bytes())
+    replace_file_durably(&RealDisk, &data_dir.join(UNDECIDED), line(rank).as_bytes())
 }
 
 pub(super) fn is_chosen(data_dir: &Path, rank: Rank) -> bool {
@@ -47,7 +45,7 @@ pub(super) fn is_chosen(data_dir: &Path, rank: Rank) -> bool {
 }
 
 pub(super) fn forget(data_dir: &Path) -> io::Result<()> {
-    remove_file(&data_dir.join(OFFERED))?;
+    remove_file(&data_dir.join(UNDECIDED))?;
     remove_file(&data_dir.join(CHOSEN))
 }
 

@@ -24,16 +24,17 @@ use kvorum_wal::disk::{read_file, replace_file_durably};
 use kvorum_wal::{Disk, RealDisk, Wal};
 use prost::Message;
 
+use super::choosing;
 use super::message::Heritage;
-use super::{BACKUP, choosing};
-use crate::directory::aside::{self, Part, Places};
-use crate::directory::fence;
+use crate::directory::aside;
+use crate::directory::fence::{self, CHOICE};
 use crate::directory::identity::Identity;
 use crate::directory::moves::{
     create_dir, crosses_mount, entries_named, move_into, move_into_or, remove_file, remove_if_empty, rename,
 };
+use crate::directory::places::{Part, Places};
+use crate::directory::table::ETCD_BACKUP;
 
-const CHOICE: &str = "choice";
 const HERITAGE: &str = "heritage";
 const CONVERTED: &str = ".converted";
 const RECORD_BYTES_MAX: usize = 64 * 1024;
@@ -61,14 +62,14 @@ impl Files {
 
     pub(super) fn at(data: &Path, wal_dir: Option<&Path>, store_dir: Option<&Path>) -> Files {
         let places = Places {
-            data: data.to_owned(),
             log: wal_dir.map(Path::to_owned),
             store: store_dir.map(Path::to_owned),
+            ..Places::at(data)
         };
         Files {
             data: data.to_owned(),
             snap: data.join("member/snap"),
-            wal: wal_dir.map_or_else(|| data.join("member/wal"), Path::to_owned),
+            wal: places.etcd_wal(),
             log: places.dir(Part::Log),
             store: places.dir(Part::Store),
             places,
@@ -76,17 +77,20 @@ impl Files {
     }
 
     pub(super) fn snap_backup(&self) -> PathBuf {
-        self.data.join(BACKUP).join("member/snap")
+        self.data.join(ETCD_BACKUP).join("member/snap")
     }
 
     /// The places to which etcd's log moves: beside the database, or within its own directory.
     pub(super) fn wal_backups(&self) -> [PathBuf; 2] {
-        [self.data.join(BACKUP).join("member/wal"), self.wal.join(BACKUP)]
+        [
+            self.data.join(ETCD_BACKUP).join("member/wal"),
+            self.wal.join(ETCD_BACKUP),
+        ]
     }
 
     /// The directories to which files of etcd were moved.
     pub(super) fn backups(&self) -> Vec<PathBuf> {
-        let places = [self.data.join(BACKUP), self.wal.join(BACKUP)];
+        let places = [self.data.join(ETCD_BACKUP), self.wal.join(ETCD_BACKUP)];
         places.into_iter().filter(|dir| dir.exists()).collect()
     }
 
@@ -97,7 +101,7 @@ impl Files {
 
     /// Whether the directory is that of a member of kvorum.
     pub(super) fn has_member(&self) -> bool {
-        self.data.join("identity").exists() || self.has_log()
+        self.places.has_identity() || self.has_log()
     }
 
     pub(super) fn choice(&self) -> io::Result<Option<Adoption>> {
@@ -167,7 +171,7 @@ impl Files {
 
     /// Moves etcd's files aside, and makes the directory that of a member. Returns where etcd's files are.
     pub(super) fn finish(&self, identity: &Identity, is_founder: bool) -> io::Result<Vec<PathBuf>> {
-        create_dir(&self.data.join(BACKUP).join("member"))?;
+        create_dir(&self.data.join(ETCD_BACKUP).join("member"))?;
         // An etcd that was started by mistake creates `member/snap` again. A relative link would not survive the move.
         if !self.snap_backup().exists() && !self.snap.is_symlink() {
             match rename(&self.snap, &self.snap_backup()) {

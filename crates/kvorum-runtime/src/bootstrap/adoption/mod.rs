@@ -29,16 +29,9 @@ pub(crate) use self::member::Adopter;
 pub use self::unswap::Unswap;
 use crate::bootstrap::context::StartContext;
 use crate::directory::identity::Identity;
-use crate::directory::{incarnation, lock, log_options, store_error};
+use crate::directory::table::UNSWAPPING;
+use crate::directory::{incarnation, lock, read_identity, store_error};
 use crate::ending::StartError;
-
-/// The directory to which etcd's files are moved. etcd can start on it.
-pub(crate) const BACKUP: &str = "etcd-backup";
-
-/// Whether the directory has etcd's log, or is on its way back to etcd.
-pub(super) fn has_files_of_etcd(options: &MemberOptions) -> bool {
-    kvorum_etcd::has_log(&Files::of(options).wal) || options.data_dir.join(unswap::JOURNAL).exists()
-}
 
 /// Takes the directory over, or goes on with that. Waits for other members without a time limit.
 ///
@@ -60,7 +53,7 @@ pub(super) fn run(options: &mut MemberOptions, context: &mut StartContext<'_>) -
 fn inherit(options: &mut MemberOptions) -> Result<(), StartError> {
     let files = Files::of(options);
     // Opening the directory reports a damaged identity.
-    let identity = Identity::load(&RealDisk, &files.data).ok().flatten();
+    let identity = read_identity(&files.data).ok().flatten();
     let Some(identity) = identity.filter(|identity| identity.cluster_uuid == 0) else {
         return Ok(());
     };
@@ -103,7 +96,7 @@ fn create_log(options: &MemberOptions, identity: &Identity, term: u64) -> Result
         hard_state: Some(HardState { term, vote: 0 }),
         ..Write::default()
     };
-    let log_options = log_options(options.log_dir.is_some(), &files.data);
+    let log_options = files.places.log_options();
     let mut wal = Wal::create(RealDisk, &files.log, log_options, &identity.log_mark(), &first)
         .map_err(StartError::other)?;
     wal.prepare_next().map_err(StartError::other)?;
@@ -113,7 +106,7 @@ fn create_log(options: &MemberOptions, identity: &Identity, term: u64) -> Result
 /// Opens etcd's files, if this member has to take them over and knows no founder yet.
 pub(crate) fn open(options: &MemberOptions) -> Result<Option<Adopter<'_>>, StartError> {
     let (files, dir) = (Files::of(options), &options.data_dir);
-    if dir.join(unswap::JOURNAL).exists() {
+    if dir.join(UNSWAPPING).exists() {
         return Err(unusable(
             options,
             "`kvorum unswap` has not finished here; run it again".to_owned(),

@@ -12,15 +12,11 @@ use kvorum_wal::disk::{LockError, RealLock, inherit_owner, replace_file_durably}
 use kvorum_wal::{Disk, RealDisk};
 
 use super::files::{Files, etcds_log_files};
-use super::{BACKUP, SwapError, choosing, message};
-use crate::directory::identity::Identity;
+use super::{SwapError, choosing, message};
 use crate::directory::moves::{create_dir, entries_named, move_into, remove_file, remove_if_empty, rename};
-use crate::directory::{aside, fence};
+use crate::directory::table::{self, ETCD_BACKUP, IDENTITY, LOCK, UNSWAPPING};
+use crate::directory::{aside, fence, read_identity};
 
-/// Exists while files move. It names the directory for kvorum's data.
-pub(super) const JOURNAL: &str = "unswapping";
-/// The files of a member beside its state.
-const MEMBER_FILES: [&str; 3] = ["identity", "identity.tmp", ".force-new-cluster-used"];
 /// Beside the data of a member that has run as kvorum. It names the end of etcd's log, so that it lapses when etcd has run again.
 const UNSWAPPED: &str = ".kvorum-unswapped";
 
@@ -62,7 +58,7 @@ impl Unswap {
         }
         let files = Files::at(data_dir, wal_dir, store_dir);
         let lock = lock(data_dir)?;
-        let journal = data_dir.join(JOURNAL);
+        let journal = data_dir.join(UNSWAPPING);
         let begun = journal
             .try_exists()?
             .then(|| fs::read_to_string(&journal))
@@ -77,7 +73,7 @@ impl Unswap {
             }
         }
         let etcd = open_etcd(&files)?;
-        if matches!(Identity::load(&RealDisk, data_dir), Ok(Some(own)) if own.member != etcd.member_id()) {
+        if matches!(read_identity(data_dir), Ok(Some(own)) if own.member != etcd.member_id()) {
             return Err(SwapError::OtherMember(files.wal));
         }
         let found = Rank::new(etcd.last().term, etcd.last().index, etcd.member_id());
@@ -111,7 +107,7 @@ impl Unswap {
     pub fn run(self) -> Result<Option<PathBuf>, SwapError> {
         let data = &self.files.data;
         let name = self.aside.file_name().unwrap_or_default();
-        replace_file_durably(&RealDisk, &data.join(JOURNAL), name.as_encoded_bytes())?;
+        replace_file_durably(&RealDisk, &data.join(UNSWAPPING), name.as_encoded_bytes())?;
         self.set_kvorum_aside()?;
         self.put_etcd_back()?;
         // If root runs this, etcd and a later swap must still be able to use the new directories.
@@ -120,8 +116,8 @@ impl Unswap {
         }
         fence::remove(&self.files.wal)?;
         fence::remove(&data.join("member/wal"))?;
-        remove_file(&data.join("lock"))?;
-        remove_file(&data.join(JOURNAL))?;
+        remove_file(&data.join(LOCK))?;
+        remove_file(&data.join(UNSWAPPING))?;
         Ok(Some(self.aside).filter(|aside| aside.exists()))
     }
 
@@ -134,7 +130,7 @@ impl Unswap {
         }
         files.places.move_state(&self.aside)?;
         // Empty is not data: if the founder was lost before this member had the cluster's state, the swap can simply begin again.
-        if matches!(Identity::load(&RealDisk, &files.data), Ok(Some(own)) if own.cluster_uuid != 0) {
+        if matches!(read_identity(&files.data), Ok(Some(own)) if own.cluster_uuid != 0) {
             create_dir(&self.aside)?;
             replace_file_durably(
                 &RealDisk,
@@ -142,9 +138,11 @@ impl Unswap {
                 choosing::line(self.rank).as_bytes(),
             )?;
         }
-        let own = entries_named(&files.data, |name| MEMBER_FILES.contains(&name))?;
+        let own = entries_named(&files.places.root(), |name| {
+            table::is_small_file(name) || name.trim_end_matches(".tmp") == IDENTITY
+        })?;
         move_into(&own, &self.aside)?;
-        remove_file(&files.log.join("lock"))
+        remove_file(&files.log.join(LOCK))
     }
 
     fn put_etcd_back(&self) -> io::Result<()> {
@@ -166,7 +164,7 @@ impl Unswap {
             }
             remove_if_empty(&backup)?;
         }
-        let backup = files.data.join(BACKUP);
+        let backup = files.data.join(ETCD_BACKUP);
         remove_if_empty(&backup.join("member"))?;
         remove_if_empty(&backup)?;
         // Whatever else was put there would be in the way of the next swap.
@@ -179,7 +177,7 @@ impl Unswap {
 
 /// Creates no file: the command may run as another user than the member.
 fn lock(data_dir: &Path) -> Result<Option<RealLock>, SwapError> {
-    let path = data_dir.join("lock");
+    let path = data_dir.join(LOCK);
     let lock = path.try_exists()?.then(|| RealDisk.lock(&path));
     lock.transpose().map_err(|error| match error {
         LockError::Held { .. } => SwapError::InUse,
@@ -193,7 +191,7 @@ fn open_etcd(files: &Files) -> Result<kvorum_etcd::Directory, SwapError> {
     let places = backups.iter().chain([&files.wal]).map(PathBuf::as_path);
     let wal: Vec<&Path> = places.filter(|dir| kvorum_etcd::has_log(dir)).collect();
     if wal.is_empty() {
-        return Err(SwapError::NoEtcdData(format!("no log is in {BACKUP}")));
+        return Err(SwapError::NoEtcdData(format!("no log is in {ETCD_BACKUP}")));
     }
     let snap_backup = files.snap_backup();
     let snap = if snap_backup.exists() {

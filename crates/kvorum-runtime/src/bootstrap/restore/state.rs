@@ -14,6 +14,7 @@ use kvorum_raft::Configuration;
 use super::saved::{Saved, read_frames};
 use super::survivor::{Survivor, store_only_warning};
 use super::{Error, ErrorKind, Progress, RestoreOptions, RestoreReport, Restored};
+use crate::directory::places::Places;
 
 /// A state in a store that is not current yet.
 pub(crate) struct State {
@@ -43,7 +44,7 @@ pub(crate) fn new_store(options: &MemberOptions, dir: &Path) -> Result<LsmStore,
 
 /// Whether `dir` is a data directory of etcd that kvorum has not taken over.
 pub(super) fn is_of_etcd(dir: &Path) -> bool {
-    dir.join("member/snap/db").exists() && !dir.join("identity").exists()
+    dir.join("member/snap/db").exists() && !Places::at(dir).has_identity()
 }
 
 /// Converts an error in a snapshot of etcd.

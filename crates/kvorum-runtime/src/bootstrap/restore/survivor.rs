@@ -22,6 +22,7 @@ use crate::directory::aside;
 use crate::directory::identity::Identity;
 use crate::directory::log_disk::LogDisk;
 use crate::directory::placement::is_stage;
+use crate::directory::places::Places;
 use crate::directory::recovery::apply_log;
 use crate::member::node_options::node_options;
 
@@ -67,7 +68,8 @@ impl Survivor {
         let store_dir = work.join("store");
         let log_dir = work.join("log");
         // With --log-dir, the second copy of the vote is beside the identity. Only the repair of a damaged log needs it.
-        let vote_dir = from.join("vote").exists().then(|| from.to_owned());
+        let root = Places::at(from).root();
+        let vote_dir = root.join("vote").exists().then(|| root.clone());
         let open_store = match LsmStore::exists(&store_dir).map_err(|error| damaged(&error))? {
             true => LsmStore::open,
             false if identity.is_restored() => return Err(invalid(NO_STORE)),
@@ -89,7 +91,7 @@ impl Survivor {
             // The operator knows the original files, not the copies.
             let why = error
                 .to_string()
-                .replace(&*log_dir.to_string_lossy(), &from.join("log").to_string_lossy());
+                .replace(&*log_dir.to_string_lossy(), &root.join("log").to_string_lossy());
             damaged(&format!("{why}; {STORE_ONLY}"))
         })?;
         let (last, mark) = (recovered.last_index, recovered.commit_mark);
@@ -119,7 +121,7 @@ impl Survivor {
                 "it belongs to etcd; restore its member/snap/db with --skip-hash-check instead",
             ));
         }
-        if !LsmStore::exists(&from.join("store")).map_err(|error| damaged(&error))? {
+        if !LsmStore::exists(&Places::at(from).entry("store")).map_err(|error| damaged(&error))? {
             return Err(invalid(NO_STORE));
         }
         let lock = lock(from)?;
@@ -148,7 +150,7 @@ pub fn store_only_warning(revision: Revision) -> String {
 fn identity_in(from: &Path) -> Result<Identity, Error> {
     let invalid = |why: &str| ErrorKind::Invalid.in_directory(from, why);
     let damaged = |why: &dyn std::fmt::Display| ErrorKind::Damaged.in_directory(from, why);
-    let identity = Identity::load_read_only(from).map_err(|error| damaged(&error))?;
+    let identity = Identity::load_read_only(&Places::at(from).root()).map_err(|error| damaged(&error))?;
     identity.filter(|identity| identity.started).ok_or_else(|| {
         match crate::directory::placement::member_below(from).or_else(|| aside::list(from).pop()) {
             Some(below) => invalid(&format!(
@@ -178,14 +180,15 @@ fn lock(from: &Path) -> Result<Option<RealLock>, Error> {
 /// Copies the `log` or the `store` into `work`, and returns the path of the copy.
 fn copy_part(from: &Path, name: &str, work: &Path) -> Result<PathBuf, Error> {
     let to = work.join(name);
-    copy(&from.join(name), &to).map_err(|error| {
+    copy(&Places::at(from).entry(name), &to).map_err(|error| {
         let kind = match error.kind() {
             io::ErrorKind::NotFound => ErrorKind::Invalid,
             io::ErrorKind::StorageFull => ErrorKind::Target,
             _ => ErrorKind::Unavailable,
         };
         let mut why = format!(
-            "cannot copy its `{name}`: {error} (if `{name}` is elsewhere, symlink it into this directory)"
+            "cannot copy its `{name}`: {error} (if `{name}` is elsewhere, symlink it into {})",
+            Places::at(from).root().display()
         );
         if name == "log" && kind != ErrorKind::Target {
             why += &format!("; if it is lost, {STORE_ONLY}");

@@ -15,7 +15,7 @@ use kvorum_wal::{Wal, Write};
 use super::error::Cause;
 use super::{Error, ErrorKind};
 use crate::directory::identity::Identity;
-use crate::directory::log_options;
+use crate::directory::places::{Part, Places};
 use crate::directory::{notes, placement};
 
 /// Creates `options.data_dir`: fills a temporary directory first, and moves it into place when it is complete.
@@ -87,9 +87,10 @@ pub(crate) fn discard_partial(place: &Path) {
 
 /// Whether a directory is empty, apart from entries that hold no data.
 fn is_empty(path: &Path) -> bool {
-    std::fs::read_dir(path).is_ok_and(|mut entries| {
-        entries.all(|entry| entry.is_ok_and(|entry| placement::holds_nothing(&entry.path())))
-    })
+    !path.join("lock").exists()
+        && std::fs::read_dir(path).is_ok_and(|mut entries| {
+            entries.all(|entry| entry.is_ok_and(|entry| placement::holds_nothing(&entry.path())))
+        })
 }
 
 /// Moves the content of `from` into `to`. The file `identity` moves last, so that no member can start from an
@@ -132,10 +133,18 @@ fn first_write(identity: &Identity) -> Write {
 
 /// Completes the temporary directory `dir` with an empty log and the identity.
 pub(super) fn complete(options: &MemberOptions, dir: &Path, identity: Identity) -> Result<(), Error> {
-    let log_dir = options.log_dir.clone().unwrap_or_else(|| dir.join("log"));
-    let log_options = log_options(options.log_dir.is_some(), dir);
+    let places = Places {
+        log: options.log_dir.clone(),
+        ..Places::at(dir)
+    };
     let first = first_write(&identity);
-    let mut wal = Wal::create(RealDisk, &log_dir, log_options, &identity.log_mark(), &first)?;
+    let mut wal = Wal::create(
+        RealDisk,
+        &places.dir(Part::Log),
+        places.log_options(),
+        &identity.log_mark(),
+        &first,
+    )?;
     wal.prepare_next()?;
     wal.close()?;
     let identity = Identity {

@@ -8,15 +8,17 @@ use kvorum_node::discovery::{Content, Evidence, Holding, Owner};
 use kvorum_node::history::History;
 use kvorum_node::start::{Files, Invitation, OnDisk, Wish};
 use kvorum_options::MemberOptions;
-use kvorum_wal::RealDisk;
 
 use super::founded_file;
 use crate::bootstrap::{evidence, initial};
 use crate::directory::claim::Claim;
+use crate::directory::contents::Contents;
 use crate::directory::identity::Identity;
 use crate::directory::notes::{MET_OTHER, MetOther, Notes, REMOVED, REMOVED_ID, USED};
 use crate::directory::placement::{self, refuse_nested_cluster, refuse_unfinished_restore};
-use crate::directory::{self, aside, duplicate, identity_error, yielded};
+use crate::directory::places::Places;
+use crate::directory::table::{IDENTITY, LOCK};
+use crate::directory::{self, aside, read_identity};
 use crate::ending::StartError;
 use crate::member::stored::{self, StoredReplica};
 
@@ -38,9 +40,8 @@ pub(in crate::bootstrap) struct Volume {
 impl Volume {
     /// Locks the directory. Refuses one that the member could not use, before the cluster replaces anybody for it.
     pub(super) fn open(options: &MemberOptions) -> Result<Volume, StartError> {
-        let dir = &options.data_dir;
         let claim = directory::prepare(options)?;
-        let identity = Identity::load(&RealDisk, dir).map_err(|error| identity_error(dir, error))?;
+        let identity = Contents::read(options)?.identity;
         let mut volume = Volume {
             options: options.clone(),
             identity,
@@ -92,8 +93,8 @@ impl Volume {
     pub(super) fn has_changed(&self) -> bool {
         let dir = &self.options.data_dir;
         self.claim.anchors.check().is_err()
-            || !dir.join("lock").exists()
-            || !Identity::load(&RealDisk, dir).is_ok_and(|identity| identity == self.identity)
+            || !dir.join(LOCK).exists()
+            || !read_identity(dir).is_ok_and(|identity| identity == self.identity)
             || !founded_file::read(&self.options).is_ok_and(|memory| memory == self.memory)
             || self.refuse_strange_content().is_err()
     }
@@ -119,8 +120,12 @@ impl Volume {
 
     /// Why the member must not run with its data, and what to do.
     pub(super) fn bar(&self) -> Option<String> {
-        let identity = self.identity.as_ref()?;
-        yielded::objection(self.dir(), identity).or_else(|| duplicate::objection(self.dir(), identity))
+        self.contents()?.bar.map(|bar| bar.to_string())
+    }
+
+    /// What the directory holds now. If that cannot be read, it [has changed](Volume::has_changed).
+    pub(super) fn contents(&self) -> Option<Contents> {
+        Contents::read(&self.options).ok()
     }
 
     /// Files that cannot be read count as used. The start reports what is wrong with them.
@@ -152,7 +157,7 @@ impl Volume {
 
     /// Removes the lock file of a directory without data, because a restore needs an empty directory.
     pub(super) fn vacate(&self) -> Result<(), StartError> {
-        self.write(|dir| std::fs::remove_file(dir.join("lock")))
+        self.write(|dir| std::fs::remove_file(dir.join(LOCK)))
     }
 
     pub(super) fn evidence(&self) -> Result<Evidence, StartError> {
@@ -263,7 +268,7 @@ impl Volume {
                 path.display()
             ));
         }
-        let source = snapshot.and_then(|path| Identity::load(&RealDisk, path).ok()?);
+        let source = snapshot.and_then(|path| read_identity(path).ok()?);
         let is_used = self.memory == Some(founded_file::content(token))
             || source.is_some_and(|source| source.token == *token);
         is_used.then(|| {
@@ -291,7 +296,7 @@ impl Volume {
         self.vacate()?;
         initial::restore_initial_data(&self.options)?;
         self.claim = directory::prepare(&self.options)?;
-        self.identity = Identity::load(&RealDisk, dir).map_err(|error| identity_error(dir, error))?;
+        self.identity = Contents::read(&self.options)?.identity;
         Ok(())
     }
 
@@ -366,7 +371,7 @@ impl Volume {
 
 /// Keeps a removed member from running again, also while no peer tells it.
 pub(in crate::bootstrap) fn note_removal(dir: &Path, member: u64) -> io::Result<()> {
-    let identity = Identity::load(&RealDisk, dir).map_err(io::Error::other)?;
+    let identity = read_identity(dir).map_err(io::Error::other)?;
     let identity = identity.filter(|identity| identity.member == member);
     let identity = identity.ok_or_else(|| io::Error::other("it no longer has this member's identity"))?;
     REMOVED.write(dir, identity.incarnation)?;
@@ -376,7 +381,7 @@ pub(in crate::bootstrap) fn note_removal(dir: &Path, member: u64) -> io::Result<
 /// The member's files with their sizes. They change while somebody copies or deletes there.
 pub(super) fn listing(options: &MemberOptions) -> Vec<(PathBuf, u64)> {
     let mut found = Vec::new();
-    let identity = options.data_dir.join("identity");
+    let identity = Places::of(options).entry(IDENTITY);
     let restoring = placement::restoring_inside(&options.data_dir);
     let mut level = vec![
         identity,

@@ -1,0 +1,64 @@
+//! Reads what a data directory holds. A disk may be mounted at any moment, so each decision reads it anew.
+
+use std::io;
+use std::path::Path;
+
+use kvorum_options::MemberOptions;
+
+use super::identity::Identity;
+use super::places::Places;
+use super::table::UNSWAPPING;
+use super::{aside, duplicate, fence, identity_error, notes, read_identity, yielded};
+use crate::ending::StartError;
+
+/// A data directory, as of one look at the disk.
+pub(crate) struct Contents {
+    pub(crate) identity: Option<Identity>,
+    /// Whether it has etcd's log, an unfinished `unswap`, or a migration that has not got the state of its cluster yet.
+    pub(crate) is_of_etcd: bool,
+    pub(crate) bar: Option<Bar>,
+    pub(crate) has_set_aside: bool,
+}
+
+/// Why a member must not run on its data. The message says what to do.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Bar {
+    #[error("{0}")]
+    Yielded(String),
+    #[error("{0}")]
+    Duplicate(String),
+    #[error("{0}; check the file's owner, mode and content")]
+    UnreadableNote(io::Error),
+}
+
+impl Contents {
+    /// Needs no lock, and changes nothing.
+    pub(crate) fn read(options: &MemberOptions) -> Result<Contents, StartError> {
+        let places = Places::of(options);
+        let dir = &places.data;
+        let identity = read_identity(dir).map_err(|error| identity_error(dir, error))?;
+
+        // A member stores the UUID when it has the state of its cluster.
+        let lacks_state = identity
+            .as_ref()
+            .is_none_or(|identity| identity.cluster_uuid == 0);
+        let wal = places.etcd_wal();
+        let is_migrating = lacks_state && fence::has_choice(&wal);
+        Ok(Contents {
+            is_of_etcd: is_migrating || kvorum_etcd::has_log(&wal) || places.entry(UNSWAPPING).exists(),
+            bar: identity.as_ref().and_then(|identity| Bar::find(dir, identity)),
+            has_set_aside: !aside::list(dir).is_empty(),
+            identity,
+        })
+    }
+}
+
+impl Bar {
+    fn find(dir: &Path, identity: &Identity) -> Option<Bar> {
+        if let Err(error) = notes::check(dir) {
+            return Some(Bar::UnreadableNote(error));
+        }
+        let yielded = yielded::objection(dir, identity).map(Bar::Yielded);
+        yielded.or_else(|| duplicate::objection(dir, identity).map(Bar::Duplicate))
+    }
+}
