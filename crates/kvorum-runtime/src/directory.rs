@@ -1,12 +1,8 @@
 //! The data directory of a member.
 //!
-//! ```text
-//! lock        locked while a process uses the directory
-//! identity    the member's ID, name and cluster (see `identity`)
-//! log/        the Raft log and the vote (kvorum-wal)
-//! store/      the state machine's LSM tree (kvorum-mvcc)
-//! set-aside-* earlier data that may be the only copy (see `aside`)
-//! ```
+//! The [`table`] lists its entries, [`places`] has their paths, and [`contents`] reads them into one state. The holder of the
+//! [`Claim`] changes it through four operations: [`create`], [`install`], [set aside](aside) and [`discard`]. Each records its intent
+//! first, and the next holder finishes it after a crash.
 //!
 //! The log and the store can be placed in other directories. The Raft vote is stored twice: in the log and in the file
 //! `vote`. That file is in `log/` by default, and next to `identity` if the log is placed elsewhere.
@@ -18,12 +14,16 @@ pub(crate) mod advice;
 pub(crate) mod aside;
 pub(crate) mod claim;
 pub(crate) mod contents;
+pub(crate) mod create;
 mod damaged_log;
 pub(crate) mod damaged_store;
+mod discard;
 pub(crate) mod duplicate;
+mod error;
 pub(crate) mod fence;
 pub(crate) mod free;
 pub(crate) mod identity;
+pub(crate) mod install;
 pub(crate) mod kubeadm;
 pub(crate) mod log_disk;
 pub(crate) mod log_files;
@@ -39,18 +39,19 @@ pub(crate) mod table;
 pub(crate) mod yielded;
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use kvorum_mvcc::{LsmStore, StoreError};
 use kvorum_node::recovery::founding_write;
 use kvorum_options::MemberOptions;
-use kvorum_wal::disk::{LockError, RealDisk, RealLock};
-use kvorum_wal::{Disk, Recovered, Wal, WalError};
+use kvorum_wal::disk::RealDisk;
+use kvorum_wal::{Recovered, Wal, WalError};
 
 use self::advice::{Loss, way_back};
-use self::claim::{Anchors, Claim};
+use self::claim::Claim;
+use self::create::create_log;
 use self::damaged_log::restore_store_only;
 use self::damaged_store::describe;
+pub(crate) use self::error::ChangeError;
 use self::identity::{Identity, IdentityError};
 use self::log_disk::LogDisk;
 use self::placement::refuse_strange_content;
@@ -237,7 +238,6 @@ impl Directory {
     fn create_log_if_new(&mut self) -> Result<(), StartError> {
         let dir = self.log_dir();
         self.anchor(&dir)?;
-        let mark = self.identity.log_mark();
         let exists = Wal::exists(&self.disk, &dir).map_err(log_error)?;
         if !exists && self.identity.started {
             return Err(self.gone("log", &dir));
@@ -248,11 +248,7 @@ impl Directory {
             } else {
                 founding_write(&self.identity.initial_members)
             };
-            let disk = self.log_disk.clone();
-            let mut wal =
-                Wal::create(disk, &dir, self.places.log_options(), &mark, &first).map_err(log_error)?;
-            wal.prepare_next().map_err(log_error)?;
-            wal.close().map_err(log_error)?;
+            create_log(self.log_disk.clone(), &self.places, &self.identity, &first).map_err(log_error)?;
             self.begins = true;
             self.anchor(&dir)?;
         }
@@ -279,7 +275,7 @@ impl Directory {
         };
         // The store's files are world-readable and may be outside the data directory, so their directory needs its own
         // access restriction.
-        let made = self.disk.create_dir(&dir).and_then(|()| restrict(&dir));
+        let made = moves::create_dir(&dir).and_then(|()| restrict(&dir));
         made.map_err(|error| StartError::Directory {
             dir: dir.clone(),
             why: format!("{error}; make this user its owner, or choose another --store-dir"),
@@ -357,32 +353,9 @@ pub(crate) fn refuse_any_content(options: &MemberOptions) -> Result<(), StartErr
         .map_err(|why| StartError::directory(options, why))
 }
 
-/// Gives a directory its identity, unless data has arrived there since the member found it empty.
-pub(crate) fn store_first_identity(dir: &Path, claim: &Claim, identity: &Identity) -> Result<(), StartError> {
-    let unusable = |why: String| StartError::Directory {
-        dir: dir.to_owned(),
-        why,
-    };
-    claim
-        .anchors
-        .check()
-        .map_err(|replaced| unusable(replaced.to_string()))?;
-    if is_initialized(dir) {
-        return Err(unusable(
-            "it was replaced by another directory's files while this member waited; start the member again"
-                .to_owned(),
-        ));
-    }
-    notes::clear(dir)
-        .map_err(|error| unusable(format!("cannot remove the notes about earlier data: {error}")))?;
-    identity
-        .store(&RealDisk, dir)
-        .map_err(|error| identity_error(dir, error))
-}
-
-/// Creates the data directory if it is missing, checks its owner, and locks it.
+/// Creates the data directory if it is missing, checks its owner, and [claims](Claim::take) it.
 pub(crate) fn prepare(options: &MemberOptions) -> Result<Claim, StartError> {
-    let (disk, path) = (RealDisk, options.data_dir.clone());
+    let path = options.data_dir.clone();
     let directory_error = |why: String| StartError::Directory {
         dir: path.clone(),
         why,
@@ -393,7 +366,7 @@ pub(crate) fn prepare(options: &MemberOptions) -> Result<Claim, StartError> {
     if !is_known && std::fs::read_dir(&path).is_ok() {
         refuse_strange_content(options, &path).map_err(directory_error)?;
     }
-    disk.create_dir(&path).map_err(|error| match error.kind() {
+    moves::create_dir(&path).map_err(|error| match error.kind() {
         std::io::ErrorKind::PermissionDenied => directory_error(
             "this user may not create it; choose another --data-dir, or change the owner of its \
                          parent"
@@ -418,37 +391,7 @@ pub(crate) fn prepare(options: &MemberOptions) -> Result<Claim, StartError> {
     for elsewhere in [&options.log_dir, &options.store_dir].into_iter().flatten() {
         ownership::check(elsewhere).map_err(directory_error)?;
     }
-    let mut anchors = Anchors::default();
-    for dir in [
-        &path,
-        &placement::log_dir(options),
-        &placement::store_dir(options),
-    ] {
-        anchors
-            .add(dir)
-            .map_err(|error| directory_error(format!("cannot open {}: {error}", dir.display())))?;
-    }
-    let _lock = Arc::new(lock(&path)?);
-    if aside::resume(options)
-        .map_err(|error| directory_error(format!("cannot finish setting earlier data aside: {error}")))?
-    {
-        // The directories of the log and the store have moved.
-        drop(_lock);
-        return prepare(options);
-    }
-    Ok(Claim { anchors, _lock })
-}
-
-/// Keeps other processes away from a data directory.
-pub(crate) fn lock(dir: &Path) -> Result<RealLock, StartError> {
-    let dir = dir.to_owned();
-    RealDisk.lock(&dir.join(LOCK)).map_err(|error| match error {
-        LockError::Held { pid } => StartError::InUse { dir, pid },
-        LockError::Io(error) => StartError::Directory {
-            dir,
-            why: format!("cannot be locked: {error}; make this user its owner"),
-        },
-    })
+    Claim::take(places)
 }
 
 /// Converts a log error to a startup error. For a full disk, includes how much free space the member needs.

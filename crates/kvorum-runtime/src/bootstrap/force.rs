@@ -17,8 +17,8 @@ use kvorum_wal::{Disk, RealDisk};
 
 use crate::bootstrap::context::StartContext;
 use crate::bootstrap::peer_port::Found;
-use crate::bootstrap::restore::survivor::copy;
 use crate::bootstrap::{adoption, site_advice};
+use crate::directory::moves::{copy, create_dir};
 use crate::directory::notes::{DUPLICATE, FORCE_USED, YIELDED};
 use crate::directory::recovery::apply_log;
 use crate::directory::table::{BEFORE_FORCE, IDENTITY, LOG, STORE};
@@ -75,7 +75,7 @@ pub(crate) fn run(options: &MemberOptions, context: &mut StartContext<'_>) -> Re
     {
         tracing::error!("--force-new-cluster is refused, and this member starts as usual: {why}; {again}");
     }
-    let marked = RealDisk.create_dir(&options.data_dir);
+    let marked = create_dir(&options.data_dir);
     let marked = marked.and_then(|()| FORCE_USED.write_text(&options.data_dir, ""));
     Ok(marked.map_err(|error| unusable(format!("cannot write {}: {error}", FORCE_USED.0)))?)
 }
@@ -187,14 +187,14 @@ fn append(directory: &mut Directory, write: Write) -> Result<(), ServeError> {
 fn keep(directory: &Directory, backup: &Path) -> io::Result<()> {
     // What an interrupted attempt has left.
     let _ = std::fs::remove_dir_all(backup);
-    RealDisk.create_dir(backup)?;
+    create_dir(backup)?;
     copy(&directory.log_dir(), &backup.join(LOG))?;
     copy(&directory.store_dir(), &backup.join(STORE))?;
+    RealDisk.sync_dir(backup)?;
     directory
         .identity
         .store(&RealDisk, backup)
-        .map_err(io::Error::other)?;
-    RealDisk.sync_dir(&directory.places.data)
+        .map_err(io::Error::other)
 }
 
 /// Says how the old cluster shows that it works, or could work; `None` if it does not.

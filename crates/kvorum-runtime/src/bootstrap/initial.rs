@@ -82,7 +82,6 @@ pub(super) fn restore_logged(
     source: Source<'_>,
     how: &RestoreOptions,
 ) -> Result<RestoreReport, restore::Error> {
-    restore::discard_partial(&options.data_dir);
     let mut logged_at = Instant::now();
     let report = restore::restore_from(options, source, how, &mut |step, bytes, total| {
         if logged_at.elapsed() >= REPORT_INTERVAL {

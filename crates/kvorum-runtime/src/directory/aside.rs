@@ -1,25 +1,28 @@
 //! Sets a member's data aside, because it may be the only copy. The result is a source for `kvorum restore`.
 //!
 //! ```text
-//! set-aside-N/identity     `identity.moving` until all files have moved
+//! set-aside-N/identity     `identity.moving` until all files have moved; `identity.leaving` if they come from `member`
 //! set-aside-N/log, store   the directories; or links to `set-aside-*` inside them, if they are on other mounts
 //! ```
 //!
-//! Files are only renamed, and never over others. The identity moves first, so that no member starts on a part of its files. After
+//! Log and store are only renamed, and never over others. The identity moves first, so that no member starts on a part of its files. After
 //! a crash, the next start moves the rest. `unswap` moves the same parts under a journal of its own.
 
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use kvorum_options::MemberOptions;
 use kvorum_wal::disk::{RealDisk, sync_parent};
 
-use super::moves::{create_dir, crosses_mount, entries, move_into, remove_if_empty, rename};
-use super::places::{Part, Places};
-use super::table::{Fate, SET_ASIDE};
-
-const MOVING: &str = "identity.moving";
+use super::claim::Claim;
+use super::create::choose_root;
+use super::fence;
+use super::moves::{
+    create_dir, crosses_mount, entries, entries_named, is_left_out, move_file, move_files_into, move_into,
+    remove_file, remove_if_empty, rename,
+};
+use super::places::{Layout, Part, Places};
+use super::table::{Fate, IDENTITY, SET_ASIDE};
 
 /// Whether this entry of a directory is data that was set aside.
 pub(crate) fn is_aside(entry: &Path) -> bool {
@@ -38,51 +41,69 @@ pub(crate) fn list(dir: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// Where [`set_aside`] will put the data.
-pub(crate) fn next_place(data_dir: &Path) -> PathBuf {
-    unused(data_dir, SET_ASIDE)
+/// The next place for data in `dir`. An attempt that was interrupted before its commit does not use a place up.
+pub(crate) fn next_place(dir: &Path) -> PathBuf {
+    let mut places = (1..=u32::MAX).map(|number| dir.join(format!("{SET_ASIDE}{number}")));
+    places
+        .find(|place| is_vacant(place))
+        .expect("no directory has that many entries")
 }
 
-/// Moves identity, log and store out of the way of a new member. Returns where they are. The caller has the lock.
-pub(crate) fn set_aside(options: &MemberOptions) -> io::Result<PathBuf> {
-    let dir = &options.data_dir;
-    let aside = next_place(dir);
-    create_dir(&aside)?;
-    rename(&dir.join("identity"), &aside.join(MOVING))?;
-    move_parts(&Places::of(options), &aside)?;
-    Ok(aside)
+/// Across mounts, an interrupted attempt may have left a copy of the identity.
+pub(crate) fn is_vacant(place: &Path) -> bool {
+    let others = entries_named(place, |name| !name.starts_with(moving(Layout::BelowMember)));
+    !place.is_symlink() && (!place.exists() || others.is_ok_and(|others| others.is_empty()))
 }
 
-/// Completes a [`set_aside`] that a crash has interrupted. Returns whether there was one.
-pub(super) fn resume(options: &MemberOptions) -> io::Result<bool> {
-    let dir = &options.data_dir;
-    match list(dir).iter().find(|aside| aside.join(MOVING).exists()) {
-        Some(aside) if !dir.join("identity").exists() => {
-            move_parts(&Places::of(options), aside).map(|()| true)
-        }
-        _ => Ok(false),
+/// The name of the identity while the other files move. Version 0.6 knows only the first, and would miss the files in `member`.
+fn moving(layout: Layout) -> &'static str {
+    match layout {
+        Layout::Top => "identity.moving",
+        Layout::BelowMember => "identity.leaving",
     }
 }
 
-/// Deletes what [`set_aside`] has just returned.
-pub(crate) fn delete(aside: &Path) -> io::Result<()> {
-    for part in ["log", "store"] {
-        if let Ok(elsewhere) = fs::read_link(aside.join(part)) {
-            fs::remove_dir_all(aside.join(elsewhere))?;
-        }
+impl Claim {
+    /// Moves identity, log and store out of the way of a new member, to a [vacant](is_vacant) place.
+    pub(crate) fn set_aside(&self, aside: &Path) -> io::Result<()> {
+        let places = self.places()?;
+        let identity = aside.join(moving(places.layout));
+        create_dir(aside)?;
+        remove_file(&aside.join(moving(Layout::BelowMember)))?;
+        move_file(&places.entry(IDENTITY), &identity)?;
+        move_parts(&places, aside)
     }
-    fs::remove_dir_all(aside)
+}
+
+/// The destination of a move that a crash has interrupted, and the layout that the data comes from.
+pub(super) fn unfinished(places: &Places) -> Option<(PathBuf, Layout)> {
+    if places.has_identity() {
+        return None;
+    }
+    list(&places.data).into_iter().find_map(|aside| {
+        let mut layouts = [Layout::Top, Layout::BelowMember].into_iter();
+        let layout = layouts.find(|layout| aside.join(moving(*layout)).exists())?;
+        Some((aside, layout))
+    })
+}
+
+pub(super) fn resume(places: &Places) -> io::Result<()> {
+    unfinished(places).map_or(Ok(()), |(aside, layout)| move_parts(&places.with(layout), &aside))
 }
 
 fn move_parts(places: &Places, aside: &Path) -> io::Result<()> {
-    let had_store = places.dir(Part::Store).is_dir();
-    places.move_state(aside)?;
     // A restore rebuilds an empty store from the log, but takes a missing one for a disk that is elsewhere.
-    let store = aside.join(Part::Store.name());
-    if had_store && store.symlink_metadata().is_err() {
-        create_dir(&store)?;
+    let store = places.dir(Part::Store);
+    if store.is_dir() && entries(&store)?.iter().all(|entry| is_left_out(entry)) {
+        create_dir(&aside.join(Part::Store.name()))?;
+        if !places.must_stay(Part::Store) {
+            remove_if_empty(&store)?;
+        }
     }
-    rename(&aside.join(MOVING), &aside.join("identity"))
+    places.move_state(aside)?;
+    fence::lift(places)?;
+    choose_root(&places.with(Layout::Top))?;
+    rename(&aside.join(moving(places.layout)), &aside.join(IDENTITY))
 }
 
 /// The first path in `dir`, of `stem` and a number, that does not exist.
@@ -99,20 +120,14 @@ impl Places {
         self.move_part(Part::Log, aside)?;
         self.move_part(Part::Store, aside)?;
         let beside = self.small_files(Fate::Moves)?;
-        move_into(&beside, aside)
+        move_files_into(&beside, aside)
     }
 
     /// Makes the files of `part` appear in `aside`, which is created if there is anything to move.
     pub(crate) fn move_part(&self, part: Part, aside: &Path) -> io::Result<()> {
         let from = self.dir(part);
         let to = aside.join(part.name());
-        let must_stay = from.is_symlink()
-            || self
-                .log
-                .iter()
-                .chain(&self.store)
-                .any(|dir| dir.starts_with(&from));
-        if !must_stay && to.symlink_metadata().is_err() {
+        if !self.must_stay(part) && to.symlink_metadata().is_err() {
             if entries(&from)?.is_empty() {
                 return remove_if_empty(&from);
             }
@@ -136,7 +151,7 @@ impl Places {
 
     /// Makes `link` lead to a new directory in `dir`.
     fn link_into(&self, dir: &Path, link: &Path) -> io::Result<()> {
-        let inside = unused(dir, SET_ASIDE);
+        let inside = next_place(dir);
         create_dir(&inside)?;
         // A relative link still works if the volume is mounted elsewhere for a restore.
         let target = match inside.strip_prefix(&self.data) {
@@ -157,9 +172,10 @@ mod tests {
         let dir = tempfile::tempdir()?;
         fs::create_dir(dir.path().join("store"))?;
         fs::write(dir.path().join("identity"), "")?;
-        let mut options = MemberOptions::default();
-        options.data_dir = dir.path().to_owned();
-        assert!(set_aside(&options)?.join("store").is_dir());
+        let aside = next_place(dir.path());
+        let claim = Claim::take(Places::at(dir.path())).map_err(io::Error::other)?;
+        claim.set_aside(&aside)?;
+        assert!(aside.join("store").is_dir());
         Ok(())
     }
 

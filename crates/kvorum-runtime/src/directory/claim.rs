@@ -11,9 +11,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kvorum_mvcc::lsm::LostFile;
-use kvorum_wal::disk::RealLock;
+use kvorum_wal::disk::{Disk, LockError, RealDisk, RealLock};
 
+use super::places::{Part, Places};
+use super::table::{LOCK, MEMBER};
+use super::{ChangeError, aside, discard, install};
 use crate::clock;
+use crate::ending::StartError;
 
 /// The log and the store check before their own writes, so this only decides how soon the member exits.
 const POLL: Duration = Duration::from_secs(1);
@@ -85,5 +89,62 @@ impl Anchors {
 #[derive(Clone)]
 pub(crate) struct Claim {
     pub(crate) anchors: Anchors,
-    pub(super) _lock: Arc<RealLock>,
+    places: Places,
+    _lock: Arc<RealLock>,
+}
+
+impl Claim {
+    /// Locks an existing data directory, and finishes an operation that a crash has interrupted.
+    pub(crate) fn take(places: Places) -> Result<Claim, StartError> {
+        let dir = places.data.clone();
+        // A mount between these two steps must fail the next check, because the lock would be on the hidden directory.
+        let mut anchors = Anchors::default();
+        anchors
+            .add(&dir)
+            .map_err(|error| ChangeError::Io(error).at_start(&dir))?;
+        let _lock = Arc::new(lock(&dir)?);
+
+        let mut claim = Claim {
+            anchors,
+            places,
+            _lock,
+        };
+        claim.settle().map_err(|error| error.at_start(&dir))?;
+        Ok(claim)
+    }
+
+    fn settle(&mut self) -> Result<(), ChangeError> {
+        aside::resume(&self.places()?)?;
+        discard::resume(&self.places()?)?;
+        install::resume(&self.places()?)?;
+
+        // These directories may have moved until now.
+        let places = self.places()?;
+        for dir in [
+            places.entry(MEMBER),
+            places.dir(Part::Log),
+            places.dir(Part::Store),
+        ] {
+            self.anchors.add(&dir)?;
+        }
+        Ok(())
+    }
+
+    /// Where the member's files are now. Each operation begins with this, so that none changes a directory without its lock.
+    pub(crate) fn places(&self) -> Result<Places, Replaced> {
+        self.anchors.check()?;
+        Ok(self.places.with(Places::at(&self.places.data).layout))
+    }
+}
+
+/// Keeps other processes away from a data directory.
+fn lock(dir: &Path) -> Result<RealLock, StartError> {
+    let dir = dir.to_owned();
+    RealDisk.lock(&dir.join(LOCK)).map_err(|error| match error {
+        LockError::Held { pid } => StartError::InUse { dir, pid },
+        LockError::Io(error) => StartError::Directory {
+            dir,
+            why: format!("cannot be locked: {error}; make this user its owner"),
+        },
+    })
 }

@@ -7,7 +7,7 @@ use kvorum_options::MemberOptions;
 
 use super::identity::Identity;
 use super::places::Places;
-use super::table::UNSWAPPING;
+use super::table::{DISCARDING, UNSWAPPING};
 use super::{aside, duplicate, fence, identity_error, notes, read_identity, yielded};
 use crate::ending::StartError;
 
@@ -44,13 +44,20 @@ impl Contents {
             .is_none_or(|identity| identity.cluster_uuid == 0);
         let wal = places.etcd_wal();
         let is_migrating = lacks_state && fence::has_choice(&wal);
+        let has_files_of_etcd = kvorum_etcd::has_log(&wal) || places.entry(UNSWAPPING).exists();
         Ok(Contents {
-            is_of_etcd: is_migrating || kvorum_etcd::has_log(&wal) || places.entry(UNSWAPPING).exists(),
+            // That operation must finish first, or it would take the files of the migration along.
+            is_of_etcd: (is_migrating || has_files_of_etcd) && !is_giving_up(&places),
             bar: identity.as_ref().and_then(|identity| Bar::find(dir, identity)),
             has_set_aside: !aside::list(dir).is_empty(),
             identity,
         })
     }
+}
+
+/// Whether the member was interrupted while it set its data aside, or discarded it.
+fn is_giving_up(places: &Places) -> bool {
+    aside::unfinished(places).is_some() || places.entry(DISCARDING).exists()
 }
 
 impl Bar {

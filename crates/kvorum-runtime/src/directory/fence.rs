@@ -9,7 +9,8 @@ use kvorum_options::MemberOptions;
 use kvorum_wal::RealDisk;
 use kvorum_wal::disk::replace_file_durably;
 
-use super::moves::{create_dir, entries, rename};
+use super::moves::{create_dir, entries, remove_if_empty, rename};
+use super::places::Places;
 
 const NAME: &str = "ffffffffffffffff-ffffffffffffffff.wal";
 /// The file in the fence in which a migration records its choice of a founder.
@@ -78,6 +79,18 @@ pub(crate) fn fence(options: &MemberOptions) {
             );
         }
     }
+}
+
+/// Removes the fences of a member that gives up its data. They would tell of lost data, or of a migration that is still to finish.
+pub(super) fn lift(places: &Places) -> io::Result<()> {
+    let usual = places.default_etcd_wal();
+    for wal in places.log.iter().chain([&usual]) {
+        remove(wal)?;
+    }
+    if places.log.as_ref() == Some(&usual) {
+        return Ok(());
+    }
+    remove_if_empty(&usual)
 }
 
 /// Whether an entry of a directory holds only a fence, without the record of a takeover. An empty `member/wal` does not

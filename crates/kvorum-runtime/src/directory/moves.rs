@@ -1,11 +1,14 @@
-//! Durable moves of files. Any directory may be a mount point, so nothing is copied, and files stay on their disk.
+//! Durable moves of files. Any directory may be a mount point, so a member's log and store stay on their disks.
 
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use kvorum_wal::disk::sync_parent;
+use kvorum_wal::disk::{replace_file_durably, sync_parent};
 use kvorum_wal::{Disk, RealDisk};
+
+use super::aside::is_aside;
+use super::placement::is_stage;
 
 /// None if the directory is missing.
 pub(crate) fn entries(dir: &Path) -> io::Result<Vec<PathBuf>> {
@@ -42,6 +45,15 @@ pub(crate) fn remove_file(path: &Path) -> io::Result<()> {
     }
 }
 
+/// Removes a file, or a directory with its entries, if it exists.
+pub(crate) fn remove_all(path: &Path) -> io::Result<()> {
+    if !path.is_dir() {
+        return remove_file(path);
+    }
+    fs::remove_dir_all(path)?;
+    sync_parent(&RealDisk, path)
+}
+
 /// Removes a directory, unless it has entries or is a mount point.
 pub(crate) fn remove_if_empty(dir: &Path) -> io::Result<()> {
     fs::remove_dir(dir).map_or(Ok(()), |()| sync_parent(&RealDisk, dir))
@@ -61,6 +73,29 @@ pub(crate) fn rename(from: &Path, to: &Path) -> io::Result<()> {
     })?;
     sync_parent(&RealDisk, to)?;
     sync_parent(&RealDisk, from)
+}
+
+/// Moves a small file, also to another mount. A crash may then leave it in both places, and a second call completes the move.
+pub(crate) fn move_file(from: &Path, to: &Path) -> io::Result<()> {
+    match rename(from, to) {
+        Err(error) if crosses_mount(&error) => replace_file_durably(&RealDisk, to, &fs::read(from)?)?,
+        Err(error) if error.kind() == ErrorKind::AlreadyExists && fs::read(from)? == fs::read(to)? => {
+            sync_parent(&RealDisk, to)?
+        }
+        moved => return moved,
+    }
+    remove_file(from)
+}
+
+/// Like [`move_into`], with [`move_file`].
+pub(crate) fn move_files_into(files: &[PathBuf], dir: &Path) -> io::Result<()> {
+    // Across mounts, `NAME` is written through `NAME.tmp`, so it must precede a file of that name.
+    let mut files = files.to_vec();
+    files.sort();
+    files.iter().try_for_each(|file| {
+        create_dir(dir)?;
+        move_file(file, &dir.join(file.file_name().unwrap_or_default()))
+    })
 }
 
 /// Whether a move has failed because of a mount point. Device numbers do not tell that in advance: a bind mount keeps them.
@@ -85,4 +120,26 @@ pub(crate) fn move_into_or(entries: &[PathBuf], dir: &Path, nearby: &Path) -> io
         }
         moved => moved,
     }
+}
+
+/// Whether this entry in the directory of a log or a store is no part of it.
+pub(crate) fn is_left_out(entry: &Path) -> bool {
+    is_aside(entry) || is_stage(entry) || entry.ends_with("lost+found")
+}
+
+/// Copies a directory to a new one, durably, without what is set aside in it.
+pub(crate) fn copy(from: &Path, to: &Path) -> io::Result<()> {
+    fs::create_dir(to)?;
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        let (from, to) = (entry.path(), to.join(entry.file_name()));
+        if is_left_out(&from) {
+            continue;
+        }
+        match fs::metadata(&from)?.is_dir() {
+            true => copy(&from, &to)?,
+            false => fs::copy(&from, &to).and_then(|_| fs::File::open(&to)?.sync_all())?,
+        }
+    }
+    RealDisk.sync_dir(to)
 }

@@ -12,6 +12,7 @@ use kvorum_wal::{RealDisk, Wal};
 
 use super::advice::{Loss, way_back};
 use super::aside::{self, is_aside};
+use super::moves::{entries, is_left_out};
 use super::places::{Part, Places};
 pub(crate) use super::table::RECOVERY;
 use super::table::{self, IDENTITY, LOCK, RESTORING, Worth};
@@ -103,12 +104,12 @@ pub(crate) fn refuse_nested_cluster(dir: &Path) -> Result<(), String> {
     ))
 }
 
-/// The directory that a restore fills inside an existing data directory.
+/// The directory that a restore fills.
 pub(crate) fn restoring_inside(dir: &Path) -> PathBuf {
     dir.join(RESTORING)
 }
 
-/// The directory that a restore fills if the data directory does not exist yet.
+/// The directory that a restore of version 0.6 fills if the data directory does not exist yet.
 pub(crate) fn restoring_beside(dir: &Path) -> PathBuf {
     let mut name = dir.file_name().unwrap_or_default().to_owned();
     name.push(RESTORING);
@@ -117,15 +118,24 @@ pub(crate) fn restoring_beside(dir: &Path) -> PathBuf {
 
 /// Refuses to start an empty cluster where the operator expects restored keys and users.
 pub(crate) fn refuse_unfinished_restore(dir: &Path) -> Result<(), String> {
-    let candidates = [restoring_inside(dir), restoring_beside(dir)];
-    match candidates.iter().find(|partial| partial.exists()) {
-        None => Ok(()),
-        Some(partial) => Err(format!(
-            "a restore into it has not finished, so a new and empty cluster is not started here; if that restore no longer \
-             runs, remove {} and restore again",
-            partial.display()
-        )),
-    }
+    let inside = restoring_inside(dir);
+    let beside = restoring_beside(dir);
+    let cure = if inside.exists() {
+        format!(
+            "restore again, or remove {} to start without data",
+            inside.display()
+        )
+    } else if beside.exists() {
+        format!(
+            "if that restore no longer runs, remove {} and restore again",
+            beside.display()
+        )
+    } else {
+        return Ok(());
+    };
+    Err(format!(
+        "a restore into it has not finished, so a new and empty cluster is not started here; {cure}"
+    ))
 }
 
 /// Chooses between `options.data_dir` and its subdirectory `former`, in which an earlier installation kept the data.
@@ -236,6 +246,16 @@ pub(crate) fn refuse_strange_content(options: &MemberOptions, dir: &Path) -> Res
     Ok(())
 }
 
+/// Whether `dir` holds at most kept data.
+pub(crate) fn has_room_for_restore(dir: &Path) -> bool {
+    entries(dir).is_ok_and(|all| all.iter().all(|entry| is_kept(entry) || holds_nothing(entry)))
+}
+
+/// Whether the entry is earlier data, which a migration, a forced start or a replacement has kept.
+pub(super) fn is_kept(entry: &Path) -> bool {
+    table::worth(entry) == Some(Worth::Kept)
+}
+
 /// Whether a directory entry holds no data: hidden entries, sockets, empty directories such as mount points, the file
 /// system's `lost+found`, and what the [table] lists as such. Data that is set aside is in nobody's way.
 pub(crate) fn holds_nothing(entry: &Path) -> bool {
@@ -250,8 +270,7 @@ pub(crate) fn holds_nothing(entry: &Path) -> bool {
     match std::fs::symlink_metadata(entry) {
         Ok(_) if super::fence::is_only_fence(entry) => true,
         Ok(found) if found.is_dir() => {
-            let is_inert =
-                |inner: PathBuf| is_aside(&inner) || is_stage(&inner) || inner.ends_with("lost+found");
+            let is_inert = |inner: PathBuf| is_left_out(&inner) || inner.ends_with(LOCK);
             std::fs::read_dir(entry)
                 .is_ok_and(|mut entries| entries.all(|inner| inner.is_ok_and(|inner| is_inert(inner.path()))))
         }

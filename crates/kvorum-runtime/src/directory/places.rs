@@ -86,6 +86,13 @@ impl Places {
         }
     }
 
+    pub(crate) fn with(&self, layout: Layout) -> Places {
+        Places {
+            layout,
+            ..self.clone()
+        }
+    }
+
     pub(crate) fn root(&self) -> PathBuf {
         match self.layout {
             Layout::Top => self.data.clone(),
@@ -112,6 +119,13 @@ impl Places {
             Part::Store => &self.store,
         };
         configured.clone().unwrap_or_else(|| self.entry(part.name()))
+    }
+
+    /// Whether the operator has provided the directory of `part`, so that only its files may go.
+    pub(super) fn must_stay(&self, part: Part) -> bool {
+        let dir = self.dir(part);
+        let mut configured = self.log.iter().chain(&self.store);
+        dir.is_symlink() || configured.any(|configured| configured.starts_with(&dir))
     }
 
     pub(crate) fn files(&self, part: Part) -> io::Result<Vec<PathBuf>> {

@@ -12,6 +12,7 @@ pub(crate) const STORE: &str = "store";
 pub(crate) const VOTE: &str = "vote";
 /// Space that the log has reserved for its next vote.
 pub(crate) const VOTE_SPARE: &str = "vote.tmp";
+pub(crate) const DISCARDING: &str = "discarding";
 pub(crate) const LOCK: &str = "lock";
 /// The directory in which etcd keeps all of its files.
 pub(crate) const MEMBER: &str = "member";
@@ -45,6 +46,7 @@ pub(super) const TABLE: &[Entry] = &[
     in_root(notes::BACKUP.0, Nothing, Cleared),
     in_root(notes::USED.0, Nothing, Cleared),
     in_root(notes::OBSOLETE.0, Nothing, Cleared),
+    in_root(DISCARDING, Nothing, Cleared),
     in_root(notes::FORCE_USED.0, Nothing, Outlasts),
     // `kvorum-follow` writes these two.
     in_root("source-position", Nothing, Outlasts),

@@ -14,7 +14,8 @@ use super::{Participant, short};
 use crate::directory::claim::Claim;
 use crate::directory::identity::Identity;
 use crate::directory::moves::remove_file;
-use crate::directory::{aside, incarnation, store_first_identity};
+use crate::directory::places::Layout;
+use crate::directory::{aside, incarnation};
 use crate::ending::{Restart, StartError};
 use crate::member::stored;
 use crate::succession::journal::{self, ATTEND, Dataset, Journal, PROPOSAL};
@@ -170,7 +171,7 @@ impl Participant {
                 self.memory().is_attending = true;
                 Ok(Settled::Changed)
             }
-            step => self.carry_out(&own, &step).map(|()| Settled::Changed),
+            step => self.carry_out(&own, &step, claim).map(|()| Settled::Changed),
         }
     }
 
@@ -205,9 +206,9 @@ impl Participant {
         Ok(next(own, peers, Some(recovery).filter(|_| !is_expired)))
     }
 
-    fn carry_out(&self, own: &Report, step: &Step) -> io::Result<()> {
+    fn carry_out(&self, own: &Report, step: &Step, claim: &Claim) -> io::Result<()> {
         match step {
-            Step::Switch(recovery) => switch::run(&self.options, recovery)?,
+            Step::Switch(recovery) => switch::run(&self.options, claim, recovery)?,
             Step::Withdraw(successor, objection) => self.end_proposal(*successor, objection.clone())?,
             _ => {}
         }
@@ -292,7 +293,7 @@ impl Participant {
                 initial_members: Vec::new(),
                 started: false,
             };
-            store_first_identity(&options.data_dir, claim, &identity).map_err(io::Error::other)?;
+            claim.create(&identity, Layout::Top).map_err(io::Error::other)?;
             switch::note_predecessor(&options.data_dir, decided)?;
             return Ok(Settled::Changed);
         }

@@ -6,16 +6,15 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use kvorum_node::recovery::founding_write;
 use kvorum_options::MemberOptions;
-use kvorum_wal::{RealDisk, Wal};
 
-use super::journal;
+use super::journal::{self, Journal};
 use super::protocol::{Recovery, Uuid};
-use crate::directory::identity::Identity;
-use crate::directory::moves::{create_dir, crosses_mount, entries, entries_named, move_into, rename};
-use crate::directory::placement::{RECOVERY, STAGE, log_dir, store_dir};
-use crate::directory::places::Places;
+use crate::directory::claim::Claim;
+use crate::directory::moves::{create_dir, crosses_mount, entries_named, rename};
+use crate::directory::placement::{RECOVERY, STAGE, store_dir};
+use crate::directory::places::Layout;
+use crate::directory::read_identity;
 use crate::directory::{aside, notes};
 
 fn stage_name(successor: Uuid) -> String {
@@ -61,22 +60,36 @@ pub(crate) fn discard_stage(options: &MemberOptions, successor: Uuid) -> io::Res
     find_stage(options, successor)?.map_or(Ok(()), std::fs::remove_dir_all)
 }
 
-/// Sets the old data aside, and installs the stage if this member has one. The caller has the lock.
-pub(crate) fn run(options: &MemberOptions, recovery: &Recovery) -> io::Result<()> {
-    let present = Identity::load(&RealDisk, &options.data_dir).map_err(io::Error::other)?;
-    if present.is_some_and(|identity| identity.cluster_uuid != recovery.successor) {
-        let place = aside::set_aside(options)?;
+/// Sets the old data aside, and installs the stage if this member has one. The journal keeps the member from starting in between.
+pub(crate) fn run(options: &MemberOptions, claim: &Claim, recovery: &Recovery) -> io::Result<()> {
+    let dir = &options.data_dir;
+    let present = read_identity(dir).map_err(io::Error::other)?;
+    if let Some(old) = present.filter(|identity| identity.cluster_uuid != recovery.successor) {
+        let place = place_for(dir, old.cluster_uuid)?;
+        claim.set_aside(&place)?;
         tracing::warn!(
             "set aside the data from before the recovery, in {}",
             place.display()
         );
     }
-    notes::clear(&options.data_dir)?;
-    note_predecessor(&options.data_dir, recovery)?;
     match find_stage(options, recovery.successor)? {
-        Some(stage) => install(options, &stage, recovery.origin.term),
-        None => Ok(()),
+        Some(stage) => claim
+            .install(&stage, Layout::Top, recovery.origin.term)
+            .map_err(io::Error::other)?,
+        None => notes::clear(dir)?,
     }
+    note_predecessor(dir, recovery)
+}
+
+/// Where the data of `cluster` is set aside. The journal has named the place if that data is usable.
+fn place_for(data_dir: &Path, cluster: Uuid) -> io::Result<PathBuf> {
+    let kept = Journal::load(data_dir)?
+        .kept
+        .filter(|kept| kept.cluster == cluster);
+    let named = kept.and_then(|kept| kept.aside).map(|name| data_dir.join(name));
+    Ok(named
+        .filter(|place| aside::is_vacant(place))
+        .unwrap_or_else(|| aside::next_place(data_dir)))
 }
 
 /// Lets a member with `discover` start although a peer still runs the old cluster.
@@ -84,36 +97,17 @@ pub(crate) fn note_predecessor(data_dir: &Path, recovery: &Recovery) -> io::Resu
     notes::REPLACES.write(data_dir, recovery.origin.predecessor)
 }
 
-/// The identity comes first, because a start refuses a store without one. The journal keeps the member from using it too early.
-fn install(options: &MemberOptions, stage: &Path, term: u64) -> io::Result<()> {
-    let identity = Identity::load(&RealDisk, stage).map_err(io::Error::other)?;
-    let identity =
-        identity.ok_or_else(|| io::Error::other(format!("{} has lost its identity", stage.display())))?;
-    identity
-        .store(&RealDisk, &options.data_dir)
-        .map_err(io::Error::other)?;
-    move_into(&entries(&stage.join("store"))?, &store_dir(options))?;
-
-    let dir = log_dir(options);
-    if Wal::exists(&RealDisk, &dir).map_err(io::Error::other)? {
-        return Ok(());
-    }
-    let mut first = founding_write(&identity.initial_members);
-    first.hard_state = Some(kvorum_wal::HardState { term, vote: 0 });
-    let log_options = Places::of(options).log_options();
-    let created =
-        Wal::create(RealDisk, &dir, log_options, &identity.log_mark(), &first).and_then(|mut log| {
-            log.prepare_next()?;
-            log.close()
-        });
-    created.map_err(io::Error::other)
-}
-
 #[cfg(test)]
 mod tests {
     use std::fs;
 
+    use kvorum_wal::{RealDisk, Wal};
+
     use super::*;
+    use crate::directory::identity::Identity;
+    use crate::directory::moves::move_into;
+    use crate::directory::placement::log_dir;
+    use crate::directory::prepare;
 
     fn identity(cluster_uuid: Uuid) -> Identity {
         Identity {
@@ -149,14 +143,15 @@ mod tests {
                 fs::write(place.join("store/g-1"), cluster.to_string())?;
             }
 
+            let claim = || prepare(&options).map_err(io::Error::other);
             let steps: [&dyn Fn() -> io::Result<()>; 4] = [
-                &|| aside::set_aside(&options).map(drop),
+                &|| claim()?.set_aside(&aside::next_place(dir.path())),
                 &|| fs::copy(stage.join("identity"), dir.path().join("identity")).map(drop),
                 &|| move_into(&[stage.join("store/CURRENT")], &store),
-                &|| run(&options, &recovery),
+                &|| run(&options, &claim()?, &recovery),
             ];
             steps[..done].iter().try_for_each(|step| step())?;
-            run(&options, &recovery)?;
+            run(&options, &claim()?, &recovery)?;
 
             let old = dir.path().join("set-aside-1");
             assert_eq!(aside::list(dir.path()).len(), 1);

@@ -28,7 +28,6 @@ use super::choosing;
 use super::message::Heritage;
 use crate::directory::aside;
 use crate::directory::fence::{self, CHOICE};
-use crate::directory::identity::Identity;
 use crate::directory::moves::{
     create_dir, crosses_mount, entries_named, move_into, move_into_or, remove_file, remove_if_empty, rename,
 };
@@ -169,8 +168,8 @@ impl Files {
         aside::unused(&self.data, "set-aside-swap-")
     }
 
-    /// Moves etcd's files aside, and makes the directory that of a member. Returns where etcd's files are.
-    pub(super) fn finish(&self, identity: &Identity, is_founder: bool) -> io::Result<Vec<PathBuf>> {
+    /// Moves etcd's files aside, after which the directory can get its identity. Returns where etcd's files are.
+    pub(super) fn finish(&self, is_founder: bool) -> io::Result<Vec<PathBuf>> {
         create_dir(&self.data.join(ETCD_BACKUP).join("member"))?;
         // An etcd that was started by mistake creates `member/snap` again. A relative link would not survive the move.
         if !self.snap_backup().exists() && !self.snap.is_symlink() {
@@ -190,7 +189,6 @@ impl Files {
             false => self.clear_store()?,
         }
         choosing::forget(&self.data)?;
-        identity.store(&RealDisk, &self.data).map_err(io::Error::other)?;
         let mut places = self.backups();
         places.extend((!self.snap_backup().exists()).then(|| self.snap.clone()));
         Ok(places)

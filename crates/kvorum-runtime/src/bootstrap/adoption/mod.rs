@@ -19,7 +19,7 @@ use kvorum_mvcc::{LsmStore, lsm};
 use kvorum_node::adoption::Choice;
 use kvorum_options::{Address, MemberOptions};
 use kvorum_proto::kvorum::v1::Adoption;
-use kvorum_wal::{HardState, RealDisk, Wal, Write};
+use kvorum_wal::{HardState, RealDisk, Write};
 use sha2::{Digest, Sha256};
 
 pub use self::choosing::choose_founder;
@@ -28,9 +28,10 @@ use self::files::Files;
 pub(crate) use self::member::Adopter;
 pub use self::unswap::Unswap;
 use crate::bootstrap::context::StartContext;
+use crate::directory::claim::Claim;
 use crate::directory::identity::Identity;
 use crate::directory::table::UNSWAPPING;
-use crate::directory::{incarnation, lock, read_identity, store_error};
+use crate::directory::{create, incarnation, read_identity, store_error};
 use crate::ending::StartError;
 
 /// Takes the directory over, or goes on with that. Waits for other members without a time limit.
@@ -86,7 +87,7 @@ fn inherit(options: &mut MemberOptions) -> Result<(), StartError> {
 /// Begins the log at `term`, so that the first leader is elected above it. Clients such as Patroni take a lower term for stale data.
 fn create_log(options: &MemberOptions, identity: &Identity, term: u64) -> Result<(), StartError> {
     let files = Files::of(options);
-    let _lock = lock(&files.data)?;
+    let _claim = Claim::take(files.places.clone())?;
     // Beside an existing log, a missing store counts as lost.
     if LsmStore::exists(&files.store) == Ok(false) {
         LsmStore::create(&files.store, lsm::Options::default())
@@ -96,11 +97,7 @@ fn create_log(options: &MemberOptions, identity: &Identity, term: u64) -> Result
         hard_state: Some(HardState { term, vote: 0 }),
         ..Write::default()
     };
-    let log_options = files.places.log_options();
-    let mut wal = Wal::create(RealDisk, &files.log, log_options, &identity.log_mark(), &first)
-        .map_err(StartError::other)?;
-    wal.prepare_next().map_err(StartError::other)?;
-    wal.close().map_err(StartError::other)
+    create::create_log(RealDisk, &files.places, identity, &first).map_err(StartError::other)
 }
 
 /// Opens etcd's files, if this member has to take them over and knows no founder yet.
@@ -155,14 +152,15 @@ pub(crate) fn outcome(options: &MemberOptions) -> Option<Adoption> {
 
 /// Makes the directory that of a member, if the founder is known and that is not done yet.
 fn finish(options: &MemberOptions) -> Result<(), StartError> {
-    let (files, dir) = (Files::of(options), &options.data_dir);
+    let files = Files::of(options);
     let Some(stored) = outcome(options).filter(|_| !files.has_member()) else {
         return Ok(());
     };
     let standing = message::decode(&stored);
-    let (Choice::Founder(founder), _lock) = (standing.choice, lock(dir)?) else {
+    let Choice::Founder(founder) = standing.choice else {
         return Ok(());
     };
+    let claim = Claim::take(files.places.clone())?;
     if files.has_member() {
         return Ok(());
     }
@@ -189,8 +187,11 @@ fn finish(options: &MemberOptions) -> Result<(), StartError> {
         started: false,
     };
     let places = files
-        .finish(&identity, is_founder)
+        .finish(is_founder)
         .map_err(|error| unusable(options, error.to_string()))?;
+    claim
+        .create(&identity, files.places.layout)
+        .map_err(|error| error.at_start(&files.data))?;
     let places: Vec<_> = places.iter().map(|place| place.to_string_lossy()).collect();
     tracing::info!(
            founder = %format_args!("{:016x}", founder.member),

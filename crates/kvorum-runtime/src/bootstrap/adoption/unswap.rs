@@ -13,7 +13,9 @@ use kvorum_wal::{Disk, RealDisk};
 
 use super::files::{Files, etcds_log_files};
 use super::{SwapError, choosing, message};
-use crate::directory::moves::{create_dir, entries_named, move_into, remove_file, remove_if_empty, rename};
+use crate::directory::moves::{
+    create_dir, entries_named, move_files_into, move_into, remove_file, remove_if_empty, rename,
+};
 use crate::directory::table::{self, ETCD_BACKUP, IDENTITY, LOCK, UNSWAPPING};
 use crate::directory::{aside, fence, read_identity};
 
@@ -141,7 +143,7 @@ impl Unswap {
         let own = entries_named(&files.places.root(), |name| {
             table::is_small_file(name) || name.trim_end_matches(".tmp") == IDENTITY
         })?;
-        move_into(&own, &self.aside)?;
+        move_files_into(&own, &self.aside)?;
         remove_file(&files.log.join(LOCK))
     }
 

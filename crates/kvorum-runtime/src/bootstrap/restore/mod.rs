@@ -38,7 +38,7 @@ pub use self::replay::Reached;
 use self::saved::{HASH_BYTES, Saved};
 use self::state::State;
 pub use self::survivor::store_only_warning;
-pub(crate) use self::target::discard_partial;
+use self::target::Filled;
 pub use self::tools::{SavedDirectory, SnapshotFormat, SnapshotStatus, inspect, save_directory, save_store};
 use super::site_advice;
 use crate::directory;
@@ -137,11 +137,11 @@ pub fn restore_from(
     if let Source::Backup(backup) = source {
         return backup.restore(options, how, progress);
     }
-    restore_with(options, |partial, store| {
+    restore_with(options, |stage, store| {
         let state = match source {
-            Source::Path(dir) if how.store_only => State::of_store(dir, store, partial, progress)?,
-            Source::Path(dir) if dir.is_dir() => State::of_directory(options, dir, store, partial, progress)?,
-            source => State::of_snapshot(Saved::open(source, partial)?, store, how, progress)?,
+            Source::Path(dir) if how.store_only => State::of_store(dir, store, stage, progress)?,
+            Source::Path(dir) if dir.is_dir() => State::of_directory(options, dir, store, stage, progress)?,
+            source => State::of_snapshot(Saved::open(source, stage)?, store, how, progress)?,
         };
         Ok((state, how.clone()))
     })
@@ -159,11 +159,11 @@ fn restore_with(
     options: &MemberOptions,
     load: impl FnOnce(&Path, LsmStore) -> Result<(State, RestoreOptions), Error>,
 ) -> Result<RestoreReport, Error> {
-    target::make(options, |partial| {
+    target::make(options, |stage| {
         let incarnation =
             crate::directory::incarnation().map_err(|error| ErrorKind::Unavailable.because(error))?;
         let mut identity = super::initial::identity(options, incarnation);
-        let (mut state, how) = load(partial, state::new_store(options, &partial.join("store"))?)?;
+        let (mut state, how) = load(stage, state::new_store(options, &stage.join("store"))?)?;
         check_bump(&how)?;
         state.follows = how.follows;
         let members = initial_members_by_id(options)
@@ -185,8 +185,8 @@ fn restore_with(
         let replaced = state.machine.cluster().uuid;
         if replaced != 0 {
             directory::notes::REPLACES
-                .write(partial, replaced)
-                .map_err(|error| ErrorKind::Target.in_directory(partial, error))?;
+                .write(stage, replaced)
+                .map_err(|error| ErrorKind::Target.in_directory(stage, error))?;
         }
 
         // The new cluster has no role among sites, so the old one must be read first.
@@ -195,9 +195,7 @@ fn restore_with(
         if let Some(advice) = following.as_deref().and_then(site_advice::after_restore) {
             report.notes.push(format!("warning: {advice}"));
         }
-        drop(state);
-        target::complete(options, partial, identity)?;
-        Ok(report)
+        Ok(Filled { identity, report })
     })
     .inspect(|_| crate::directory::fence::fence(options))
 }

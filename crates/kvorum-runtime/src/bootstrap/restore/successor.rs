@@ -16,11 +16,11 @@ use super::replay::Replay;
 use super::revisions::rising_bump;
 use super::saved::Saved;
 use super::state::{State, new_store};
-use super::survivor::{Survivor, copy, is_left_out};
+use super::survivor::Survivor;
 use super::{Backup, Error, ErrorKind, Progress, RestoreOptions, Source};
 use crate::directory::identity::{Identity, initial_member_id};
 use crate::directory::incarnation;
-use crate::directory::moves::entries;
+use crate::directory::moves::{copy, entries, is_left_out};
 use crate::directory::placement::{log_dir, store_dir};
 use crate::succession::protocol::{Recovery, Role};
 

@@ -13,7 +13,7 @@ use kvorum_node::discovery::Content;
 use kvorum_node::recovery::{assemble, stored_base};
 use kvorum_options::MemberOptions;
 use kvorum_wal::disk::{LockError, RealDisk, RealLock, inherit_owner};
-use kvorum_wal::{Base, Disk, Recovered, SalvageError, Wal, WalError, salvage};
+use kvorum_wal::{Base, Recovered, SalvageError, Wal, WalError, salvage};
 
 use super::state::is_of_etcd;
 use super::{Error, ErrorKind};
@@ -21,7 +21,7 @@ use crate::clock;
 use crate::directory::aside;
 use crate::directory::identity::Identity;
 use crate::directory::log_disk::LogDisk;
-use crate::directory::placement::is_stage;
+use crate::directory::moves::copy;
 use crate::directory::places::Places;
 use crate::directory::recovery::apply_log;
 use crate::member::node_options::node_options;
@@ -219,26 +219,4 @@ fn open_log(
         },
         opened => opened,
     }
-}
-
-/// Whether this entry in the directory of a log or a store is no part of it.
-pub(super) fn is_left_out(entry: &Path) -> bool {
-    aside::is_aside(entry) || is_stage(entry) || entry.ends_with("lost+found")
-}
-
-/// Copies a directory to a new one, durably, without what is set aside in it.
-pub(crate) fn copy(from: &Path, to: &Path) -> io::Result<()> {
-    std::fs::create_dir(to)?;
-    for entry in std::fs::read_dir(from)? {
-        let entry = entry?;
-        let (from, to) = (entry.path(), to.join(entry.file_name()));
-        if is_left_out(&from) {
-            continue;
-        }
-        match std::fs::metadata(&from)?.is_dir() {
-            true => copy(&from, &to)?,
-            false => std::fs::copy(&from, &to).and_then(|_| std::fs::File::open(&to)?.sync_all())?,
-        }
-    }
-    RealDisk.sync_dir(to)
 }

@@ -16,7 +16,7 @@ use crate::directory::contents::Contents;
 use crate::directory::identity::Identity;
 use crate::directory::notes::{MET_OTHER, MetOther, Notes, REMOVED, REMOVED_ID, USED};
 use crate::directory::placement::{self, refuse_nested_cluster, refuse_unfinished_restore};
-use crate::directory::places::Places;
+use crate::directory::places::{Layout, Places};
 use crate::directory::table::{IDENTITY, LOCK};
 use crate::directory::{self, aside, read_identity};
 use crate::ending::StartError;
@@ -146,16 +146,16 @@ impl Volume {
         stored.as_ref().is_some_and(|stored| stored.is_unused)
     }
 
-    /// Removes the files of a directory that is [unused](OnDisk::Unused). They move first, so a crash leaves no part of a member.
+    /// Removes the files of a directory that is [unused](OnDisk::Unused).
     pub(super) fn discard(&mut self) -> Result<(), StartError> {
         tracing::info!("the data directory has no data from its earlier start, and counts as empty");
-        self.write(|_| aside::delete(&aside::set_aside(&self.options)?))?;
+        self.write(|_| self.claim.discard())?;
         self.identity = None;
         self.stored.take();
         Ok(())
     }
 
-    /// Removes the lock file of a directory without data, because a restore needs an empty directory.
+    /// Removes the lock file of a directory without data, so that a restore can take the lock.
     pub(super) fn vacate(&self) -> Result<(), StartError> {
         self.write(|dir| std::fs::remove_file(dir.join(LOCK)))
     }
@@ -326,7 +326,7 @@ impl Volume {
         })
     }
 
-    /// Deletes the data afterwards if `cluster` has all of it. So a crash leaves no member with a part of its files.
+    /// Deletes the data instead if `cluster` has all of it.
     fn set_aside(&mut self, cluster: &History) -> Result<(), StartError> {
         // A member that has yielded may have writes of another history, so an unreadable note keeps the data too.
         let is_spare = self
@@ -335,10 +335,6 @@ impl Volume {
             && matches!(Notes::read(self.dir()).yielded, Ok(None));
 
         let content = self.content();
-        let place = self.write(|_| {
-            aside::set_aside(&self.options)
-                .map_err(|error| io::Error::other(format!("cannot set its data aside: {error}")))
-        })?;
         self.identity = None;
         self.damage = None;
         self.stored.take();
@@ -347,8 +343,12 @@ impl Volume {
             tracing::info!(
                 "deleting the data that this member had before its removal; the cluster has all of it"
             );
-            return self.write(|_| aside::delete(&place));
+            return self.write(|_| self.claim.discard());
         }
+        let place = aside::next_place(self.dir());
+        self.claim
+            .set_aside(&place)
+            .map_err(|error| self.unusable(format!("cannot set its data aside: {error}")))?;
         tracing::warn!(
             revision = content.map(|content| content.revision),
             "set aside the data that this member had before its removal, in {}; `kvorum restore` reads it; delete it when you \
@@ -359,7 +359,9 @@ impl Volume {
     }
 
     fn store(&mut self, identity: Identity) -> Result<(), StartError> {
-        directory::store_first_identity(self.dir(), &self.claim, &identity)?;
+        self.claim
+            .create(&identity, Layout::Top)
+            .map_err(|error| error.at_start(self.dir()))?;
         self.identity = Some(identity);
         Ok(())
     }
