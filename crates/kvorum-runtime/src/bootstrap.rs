@@ -32,8 +32,6 @@ mod site_advice;
 mod standby;
 mod waiting;
 
-use std::path::Path;
-
 use kvorum_api::audit::Audit;
 use kvorum_options::MemberOptions;
 use kvorum_options::formation::Roster;
@@ -42,8 +40,7 @@ pub(crate) use self::context::StartContext;
 use self::discovery::Discovery;
 use self::waiting::Waiting;
 use crate::directory::fence::fence;
-use crate::directory::table::ETCD_BACKUP;
-use crate::directory::{is_initialized, others};
+use crate::directory::others;
 use crate::ending::{End, ServeError, StartError};
 use crate::listeners::ClientListener;
 use crate::member::node_options::drawn;
@@ -55,11 +52,6 @@ pub(crate) struct Started {
     pub(crate) member: Member,
     /// Empty if the member has ended or was asked to stop meanwhile.
     pub(crate) clients: Vec<ClientListener>,
-}
-
-/// Like [`is_initialized`], but also true for a directory of etcd, which a member with etcd's flags takes over.
-pub fn has_data(dir: &Path) -> bool {
-    is_initialized(dir) || dir.join("member/snap/db").exists() || dir.join(ETCD_BACKUP).exists()
 }
 
 /// Starts a member. Some origins wait for other members without a time limit.
@@ -97,9 +89,9 @@ pub(crate) fn run(
         add_services: Box::new(move |routes| service.add_to(routes)),
     };
     let runtime = context.runtime;
-    let member = Member::start(options, runtime, data.recovered, peers, audit)?;
     // A new member has the directory of its log only now.
     fence(options);
+    let member = Member::start(options, runtime, data.recovered, peers, audit)?;
 
     // What the peers say from now on may still end the member, or send it back to waiting.
     runtime.spawn(participant.watch(member.handle.clone(), context.restart.clone()));

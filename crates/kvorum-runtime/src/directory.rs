@@ -28,6 +28,7 @@ pub(crate) mod kubeadm;
 pub(crate) mod log_disk;
 pub(crate) mod log_files;
 pub(crate) mod loss;
+pub(crate) mod member_folder;
 pub(crate) mod moves;
 pub(crate) mod notes;
 pub(crate) mod ownership;
@@ -55,7 +56,7 @@ pub(crate) use self::error::ChangeError;
 use self::identity::{Identity, IdentityError};
 use self::log_disk::LogDisk;
 use self::placement::refuse_strange_content;
-use self::places::{Part, Places};
+use self::places::{Layout, Part, Places};
 use self::space::Need;
 use self::table::{IDENTITY, LOCK, LOG, STORE};
 use crate::ending::StartError;
@@ -345,12 +346,26 @@ impl Directory {
 
 /// Refuses directories that a new member cannot use, because something else is in them.
 pub(crate) fn refuse_any_content(options: &MemberOptions) -> Result<(), StartError> {
-    let mut used = [&options.data_dir]
+    let places = Places::of(options);
+    let root = places.root();
+    let mut used = [&root]
         .into_iter()
+        .filter(|root| **root != places.data)
+        .chain([&places.data])
         .chain(&options.log_dir)
         .chain(&options.store_dir);
     used.try_for_each(|dir| refuse_strange_content(options, dir))
-        .map_err(|why| StartError::directory(options, why))
+        .map_err(|why| StartError::directory(options, why))?;
+
+    // Data that is set aside explains the fence, and keeps a member that may wait from bootstrapping.
+    let is_explained = options.may_wait() && !aside::list(&places.data).is_empty();
+    if fence::path(&places.default_etcd_wal()).exists() && !is_explained {
+        return Err(StartError::directory(
+            options,
+            member_folder::marker_advice(&places.data),
+        ));
+    }
+    Ok(())
 }
 
 /// Creates the data directory if it is missing, checks its owner, and [claims](Claim::take) it.
@@ -363,7 +378,7 @@ pub(crate) fn prepare(options: &MemberOptions) -> Result<Claim, StartError> {
     let places = Places::of(options);
     // Reject a directory with another program's files before changing its mode or creating the lock file.
     let is_known = places.entry(LOCK).exists() || places.has_identity();
-    if !is_known && std::fs::read_dir(&path).is_ok() {
+    if !is_known && places.layout == Layout::Top && std::fs::read_dir(&path).is_ok() {
         refuse_strange_content(options, &path).map_err(directory_error)?;
     }
     moves::create_dir(&path).map_err(|error| match error.kind() {
@@ -385,8 +400,16 @@ pub(crate) fn prepare(options: &MemberOptions) -> Result<Claim, StartError> {
             ))
         })?;
     }
+    if !places.has_identity() {
+        // Without access to `member`, a root below it would be overlooked.
+        ownership::check(&places.entry(table::MEMBER)).map_err(directory_error)?;
+    }
     for part in [LOCK, IDENTITY, LOG, STORE] {
         ownership::check(&places.entry(part)).map_err(directory_error)?;
+    }
+    if places.layout == Layout::BelowMember {
+        // A copy may have lost its mode, and other programs may depend on that of the data directory.
+        restrict(&places.root()).map_err(|error| directory_error(error.to_string()))?;
     }
     for elsewhere in [&options.log_dir, &options.store_dir].into_iter().flatten() {
         ownership::check(elsewhere).map_err(directory_error)?;

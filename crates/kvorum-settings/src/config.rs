@@ -48,7 +48,8 @@ pub struct ServeSettings {
 impl ServeSettings {
     /// Whether the member joins no cluster, and has no data yet.
     fn may_found(&self) -> bool {
-        let has_member = |dir: &Path| dir.join("identity").exists();
+        let has_member =
+            |dir: &Path| dir.join("identity").exists() || dir.join("member/kvorum/identity").exists();
         let dir = &self.serve.data_dir;
         // An earlier systemd unit kept the data in a subdirectory.
         let mut below = std::fs::read_dir(dir).into_iter().flatten().flatten();

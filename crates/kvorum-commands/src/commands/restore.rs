@@ -163,7 +163,8 @@ pub(crate) fn backup_location(source: &Path) -> Option<&str> {
     let is_of_backup = |path: PathBuf| path.ends_with("kvorum-backup.json") || path.join("bases").is_dir();
     let is_backup = entries.flatten().any(|entry| is_of_backup(entry.path()));
     // A member may write its backup into its data directory.
-    (is_backup && !source.join("identity").exists()).then_some(location)
+    let is_member = source.join("identity").exists() || kvorum_runtime::is_initialized(source);
+    (is_backup && !is_member).then_some(location)
 }
 
 /// Restores a snapshot or a data directory.

@@ -13,6 +13,7 @@ use std::time::Duration;
 use kvorum_mvcc::lsm::LostFile;
 use kvorum_wal::disk::{Disk, LockError, RealDisk, RealLock};
 
+use super::member_folder::refuse_two_roots;
 use super::places::{Part, Places};
 use super::table::{LOCK, MEMBER};
 use super::{ChangeError, aside, discard, install};
@@ -114,6 +115,7 @@ impl Claim {
     }
 
     fn settle(&mut self) -> Result<(), ChangeError> {
+        refuse_two_roots(&self.places.data)?;
         aside::resume(&self.places()?)?;
         discard::resume(&self.places()?)?;
         install::resume(&self.places()?)?;

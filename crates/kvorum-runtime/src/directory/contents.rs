@@ -6,9 +6,10 @@ use std::path::Path;
 use kvorum_options::MemberOptions;
 
 use super::identity::Identity;
+use super::member_folder::{Vanished, has_vanished};
 use super::places::Places;
 use super::table::{DISCARDING, UNSWAPPING};
-use super::{aside, duplicate, fence, identity_error, notes, read_identity, yielded};
+use super::{aside, duplicate, fence, identity_error, is_initialized, notes, read_identity, yielded};
 use crate::ending::StartError;
 
 /// A data directory, as of one look at the disk.
@@ -17,6 +18,7 @@ pub(crate) struct Contents {
     /// Whether it has etcd's log, an unfinished `unswap`, or a migration that has not got the state of its cluster yet.
     pub(crate) is_of_etcd: bool,
     pub(crate) bar: Option<Bar>,
+    pub(crate) vanished: Vanished,
     pub(crate) has_set_aside: bool,
 }
 
@@ -49,10 +51,22 @@ impl Contents {
             // That operation must finish first, or it would take the files of the migration along.
             is_of_etcd: (is_migrating || has_files_of_etcd) && !is_giving_up(&places),
             bar: identity.as_ref().and_then(|identity| Bar::find(dir, identity)),
+            vanished: identity
+                .as_ref()
+                .map_or(Vanished::No, |identity| has_vanished(options, identity)),
             has_set_aside: !aside::list(dir).is_empty(),
             identity,
         })
     }
+}
+
+/// Like [`is_initialized`], but also true for a directory of etcd, which a member with etcd's flags takes over.
+pub fn has_data(dir: &Path) -> bool {
+    let places = Places::at(dir);
+    let wal = places.default_etcd_wal();
+    // `etcd-backup` is no sign of a migration, because it outlasts a reset.
+    let is_migrated = fence::has_choice(&wal) || fence::path(&wal).join(fence::MIGRATED).exists();
+    is_initialized(dir) || dir.join("member/snap/db").exists() || (is_migrated && !is_giving_up(&places))
 }
 
 /// Whether the member was interrupted while it set its data aside, or discarded it.

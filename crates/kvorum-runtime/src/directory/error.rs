@@ -7,6 +7,7 @@ use kvorum_wal::WalError;
 
 use super::claim::Replaced;
 use super::identity::IdentityError;
+use super::member_folder::TwoRoots;
 use super::{identity_error, log_error};
 use crate::ending::StartError;
 
@@ -16,6 +17,8 @@ pub(crate) enum ChangeError {
     Replaced(#[from] Replaced),
     #[error("it was replaced by another directory's files while this member waited; start the member again")]
     Occupied,
+    #[error(transparent)]
+    TwoRoots(#[from] TwoRoots),
     #[error("the new data in {} has lost a file; remove that directory, and repeat the restore or the recovery", .0.display())]
     Incomplete(PathBuf),
     #[error(transparent)]

@@ -10,11 +10,14 @@ use kvorum_wal::RealDisk;
 use kvorum_wal::disk::replace_file_durably;
 
 use super::moves::{create_dir, entries, remove_if_empty, rename};
-use super::places::Places;
+use super::notes::FENCED;
+use super::places::{Layout, Places};
 
 const NAME: &str = "ffffffffffffffff-ffffffffffffffff.wal";
 /// The file in the fence in which a migration records its choice of a founder.
 pub(crate) const CHOICE: &str = "choice";
+/// An empty file in the fence in `member`. It shows a migration even if the record is in `--wal-dir`.
+pub(crate) const MIGRATED: &str = "migrated";
 /// The fence while it is built or removed.
 const PARTIAL: &str = ".kvorum-fence";
 const README: &str = "kvorum uses this data directory. This entry keeps etcd from starting here, because etcd \
@@ -67,17 +70,19 @@ pub(crate) fn fence(options: &MemberOptions) {
     if options.etcd.identity.is_none() {
         return;
     }
-    for wal in options
-        .log_dir
-        .iter()
-        .chain([&options.data_dir.join("member/wal")])
-    {
+    let places = Places::of(options);
+    let usual = places.default_etcd_wal();
+    for wal in places.log.iter().chain([&usual]) {
         if let Err(error) = store(wal, &[]) {
             tracing::error!(
                 "cannot create {}: {error}; until a later start creates it, etcd would start here with an empty store",
                 path(wal).display()
             );
         }
+    }
+    if places.layout == Layout::Top && path(&usual).exists() && !FENCED.path(&places.data).exists() {
+        // The next start tries again.
+        let _ = FENCED.write_text(&places.data, "");
     }
 }
 
@@ -100,7 +105,7 @@ pub(crate) fn is_only_fence(entry: &Path) -> bool {
         entries(entry).is_ok_and(|all| !all.is_empty() && all.iter().all(|entry| is_expected(entry)))
     };
     match entry.file_name().and_then(|name| name.to_str()) {
-        Some("member" | "wal") => entry.is_dir() && holds_only(is_only_fence),
+        Some("wal") => entry.is_dir() && holds_only(is_only_fence),
         Some(NAME) => holds_only(|file| file.ends_with("README")),
         _ => false,
     }

@@ -17,6 +17,7 @@ use kvorum_wal::{HardState, RealDisk, Wal};
 use super::ChangeError;
 use super::claim::Claim;
 use super::create::create_log;
+use super::fence;
 use super::identity::Identity;
 use super::moves::{copy, create_dir, crosses_mount, entries, move_into, remove_all, remove_file, rename};
 use super::notes::{Note, REPLACES};
@@ -76,6 +77,9 @@ pub(crate) fn remove_stage(stage: &Path) -> io::Result<()> {
 fn complete(places: &Places, stage: &Path, identity: &Identity, term: u64) -> Result<(), ChangeError> {
     if let Some(replaced) = REPLACES.read(stage) {
         REPLACES.write(&places.data, replaced)?;
+    }
+    if places.layout == Layout::BelowMember {
+        fence::store(&places.default_etcd_wal(), &[])?;
     }
     move_store(&stage.join(STORE), &places.dir(Part::Store))?;
     if !Wal::exists(&RealDisk, &places.dir(Part::Log))? {

@@ -1,4 +1,5 @@
-//! kubeadm undoes a failed upgrade by writing an older copy over the data directory. Newer files stay, and contradict the copy.
+//! kubeadm undoes a failed upgrade by writing an older copy over the data directory. Newer files outside `member` stay, and
+//! contradict the copy. The copy may also be torn, because kubeadm makes it while the member runs.
 
 use kvorum_mvcc::LsmStore;
 use kvorum_options::MemberOptions;

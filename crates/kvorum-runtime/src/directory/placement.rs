@@ -15,7 +15,7 @@ use super::aside::{self, is_aside};
 use super::moves::{entries, is_left_out};
 use super::places::{Part, Places};
 pub(crate) use super::table::RECOVERY;
-use super::table::{self, IDENTITY, LOCK, RESTORING, Worth};
+use super::table::{self, IDENTITY, LOCK, MEMBER, RESTORING, ROOT, Worth};
 
 /// The beginning of the name of a directory in which that command builds new data.
 pub(crate) const STAGE: &str = ".recovering-";
@@ -70,12 +70,12 @@ fn is_configured(options: &MemberOptions, entry: &Path) -> bool {
     parts.any(|part| part.starts_with(entry))
 }
 
-/// A member's directory directly below `dir` that is not set aside.
+/// A member's directory directly below `dir` that is not kept data.
 pub(crate) fn member_below(dir: &Path) -> Option<PathBuf> {
     let entries = std::fs::read_dir(dir).ok()?.flatten();
     entries
         .map(|entry| entry.path())
-        .find(|entry| !is_aside(entry) && is_member(entry))
+        .find(|entry| !is_kept(entry) && is_member(entry))
 }
 
 /// Whether a member has set its data aside in `dir`, which is therefore the right directory. That member must come back, whatever a
@@ -184,7 +184,7 @@ fn other_entries(options: &MemberOptions, dir: &Path) -> std::io::Result<Vec<Pat
 
 /// Whether the data directory also holds files of other programs, which may depend on its mode.
 pub(crate) fn is_used_by_others(options: &MemberOptions) -> bool {
-    let is_other = |entry: &PathBuf| !table::data().any(|own| entry.ends_with(own));
+    let is_other = |entry: &PathBuf| table::worth(entry) != Some(Worth::Data);
     options.etcd.identity.is_some()
         && other_entries(options, &options.data_dir).is_ok_and(|entries| entries.iter().any(is_other))
 }
@@ -211,7 +211,7 @@ pub(crate) fn refuse_strange_content(options: &MemberOptions, dir: &Path) -> Res
             return Err(format!(
                 "{place} holds `{name}`, but the file `identity` is missing from {}, so the owner of the data is unknown; \
                  mount its disk, restore that file, or {}",
-                options.data_dir.display(),
+                Places::of(options).root().display(),
                 way_back(options, Loss::Identity)
             ));
         }
@@ -226,7 +226,7 @@ pub(crate) fn refuse_strange_content(options: &MemberOptions, dir: &Path) -> Res
             ));
         }
         // The other checks only guard against a wrong --data-dir.
-        if had_member {
+        if had_member || (options.etcd.identity.is_some() && is_kept(&entry)) {
             continue;
         }
         if is_member(&entry) {
@@ -269,6 +269,7 @@ pub(crate) fn holds_nothing(entry: &Path) -> bool {
     }
     match std::fs::symlink_metadata(entry) {
         Ok(_) if super::fence::is_only_fence(entry) => true,
+        Ok(_) if name == MEMBER && entry.is_dir() => is_unused_member_folder(entry),
         Ok(found) if found.is_dir() => {
             let is_inert = |inner: PathBuf| is_left_out(&inner) || inner.ends_with(LOCK);
             std::fs::read_dir(entry)
@@ -277,6 +278,18 @@ pub(crate) fn holds_nothing(entry: &Path) -> bool {
         Ok(found) => found.file_type().is_socket(),
         Err(_) => false,
     }
+}
+
+/// Whether `member` has at most a fence, and a root without data.
+fn is_unused_member_folder(member: &Path) -> bool {
+    let is_unused = |entry: &PathBuf| {
+        if entry.ends_with(ROOT) {
+            entries(entry).is_ok_and(|all| all.iter().all(|inner| holds_nothing(inner)))
+        } else {
+            super::fence::is_only_fence(entry) || is_left_out(entry)
+        }
+    };
+    entries(member).is_ok_and(|all| all.iter().all(is_unused))
 }
 
 #[cfg(test)]

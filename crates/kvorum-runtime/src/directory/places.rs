@@ -20,6 +20,20 @@ pub(crate) enum Layout {
     BelowMember,
 }
 
+impl Layout {
+    /// Releases below this feature level know only [`Layout::Top`].
+    const BELOW_MEMBER_LEVEL: u32 = 10;
+
+    /// The layout of a member that joins a cluster at `feature_level`. During an upgrade, it must be able to roll back.
+    pub(crate) fn of_new_member(options: &MemberOptions, feature_level: u32) -> Layout {
+        if options.etcd.identity.is_some() && feature_level >= Layout::BELOW_MEMBER_LEVEL {
+            Layout::BelowMember
+        } else {
+            Layout::Top
+        }
+    }
+}
+
 /// A part of a member's data that may have a directory of its own.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Part {

@@ -5,13 +5,15 @@
 //! member/wal/FENCE          see `fence`
 //!     choice                this member's standing (`kvorum.v1.Adoption`)
 //!     heritage              its term and addresses in etcd
-//! store/                    the converted data of a candidate
+//! member/kvorum/store       the converted data of a candidate
 //!     .converted            marks it as a mere copy of etcd's data. No other store is ever deleted
-//! identity                  written last
+//! member/kvorum/identity    written last
 //! ```
 //!
 //! The fence appears in one step, with the first choice. Before that, a crash leaves at most a `store/`, which the next start
 //! removes. After a choice that names the founder, each start repeats [`Files::finish`] until the identity is there.
+//!
+//! A migration in which version 0.6 or an earlier one has made a choice keeps its root at the top.
 //!
 //! Files on another mount stay there: etcd's log moves to `etcd-backup` in its own directory, and `member/snap` does not move.
 
@@ -27,13 +29,16 @@ use prost::Message;
 use super::choosing;
 use super::message::Heritage;
 use crate::directory::aside;
-use crate::directory::fence::{self, CHOICE};
+use crate::directory::fence::{self, CHOICE, MIGRATED};
 use crate::directory::moves::{
     create_dir, crosses_mount, entries_named, move_into, move_into_or, remove_file, remove_if_empty, rename,
 };
-use crate::directory::places::{Part, Places};
+use crate::directory::places::{Layout, Part, Places};
 use crate::directory::table::ETCD_BACKUP;
 
+/// Precedes the choice if the root is below `member`. Its first byte is no valid protobuf, so version 0.6 neither finishes this
+/// migration in the wrong root, nor begins another one with a different choice.
+const BELOW_MEMBER: &[u8] = b"Only kvorum 0.7 and later can use this directory.\n";
 const HERITAGE: &str = "heritage";
 const CONVERTED: &str = ".converted";
 const RECORD_BYTES_MAX: usize = 64 * 1024;
@@ -65,9 +70,20 @@ impl Files {
             store: store_dir.map(Path::to_owned),
             ..Places::at(data)
         };
+        if places.has_identity() {
+            return Files::in_places(places);
+        }
+        let layout = match fs::read(fence::path(&places.etcd_wal()).join(CHOICE)) {
+            Ok(choice) if !choice.starts_with(BELOW_MEMBER) => Layout::Top,
+            _ => Layout::BelowMember,
+        };
+        Files::in_places(places.with(layout))
+    }
+
+    fn in_places(places: Places) -> Files {
         Files {
-            data: data.to_owned(),
-            snap: data.join("member/snap"),
+            data: places.data.clone(),
+            snap: places.data.join("member/snap"),
             wal: places.etcd_wal(),
             log: places.dir(Part::Log),
             store: places.dir(Part::Store),
@@ -88,7 +104,7 @@ impl Files {
     }
 
     /// The directories to which files of etcd were moved.
-    pub(super) fn backups(&self) -> Vec<PathBuf> {
+    fn backups(&self) -> Vec<PathBuf> {
         let places = [self.data.join(ETCD_BACKUP), self.wal.join(ETCD_BACKUP)];
         places.into_iter().filter(|dir| dir.exists()).collect()
     }
@@ -115,19 +131,50 @@ impl Files {
     fn record<M: Message + Default>(&self, name: &str) -> io::Result<Option<M>> {
         let path = fence::path(&self.wal).join(name);
         let bytes = read_file(&RealDisk, &path, RECORD_BYTES_MAX)?;
-        let record = bytes.map(|bytes| M::decode(&bytes[..])).transpose();
+        let record = bytes
+            .map(|bytes| M::decode(bytes.strip_prefix(BELOW_MEMBER).unwrap_or(&bytes)))
+            .transpose();
         record.map_err(|_| io::Error::other(format!("{} is damaged", path.display())))
     }
 
     /// Stores a choice durably. From then on, etcd refuses the directory.
     pub(super) fn choose(&self, choice: &Adoption, heritage: &Heritage) -> io::Result<()> {
+        if !fence::has_choice(&self.wal) {
+            self.clear_earlier_migration()?;
+        }
+        let heading = match self.places.layout {
+            Layout::Top => &[],
+            Layout::BelowMember => BELOW_MEMBER,
+        };
+        let choice = [heading, &choice.encode_to_vec()].concat();
         fence::store(
             &self.wal,
-            &[
-                (HERITAGE, &heritage.encode_to_vec()),
-                (CHOICE, &choice.encode_to_vec()),
-            ],
+            &[(HERITAGE, &heritage.encode_to_vec()), (CHOICE, &choice)],
         )
+    }
+
+    /// Gives the files of an earlier etcd another name, and removes a conversion that version 0.6 has abandoned.
+    fn clear_earlier_migration(&self) -> io::Result<()> {
+        for dir in [&self.data, &self.wal] {
+            if dir.join(ETCD_BACKUP).exists() {
+                let place = aside::unused(dir, &format!("{ETCD_BACKUP}-"));
+                rename(&dir.join(ETCD_BACKUP), &place)?;
+                tracing::warn!(
+                    "moved the files of an earlier etcd to {}; delete them when they are no longer needed",
+                    place.display()
+                );
+            }
+        }
+        let at_top = Files::in_places(self.places.with(Layout::Top));
+        if at_top.store == self.store {
+            return Ok(());
+        }
+        at_top.remove_conversion()
+    }
+
+    /// Leaves etcd's `member` as it was, once kvorum's files are gone.
+    pub(super) fn remove_empty_root(&self) -> io::Result<()> {
+        remove_if_empty(&self.places.with(Layout::BelowMember).root())
     }
 
     /// Creates the directory of the store, empty and private.
@@ -150,7 +197,8 @@ impl Files {
         }
         RealDisk.sync_dir(&self.store)?;
         remove_file(&self.store.join(CONVERTED))?;
-        remove_if_empty(&self.store)
+        remove_if_empty(&self.store)?;
+        self.remove_empty_root()
     }
 
     /// Makes room for a new store. One of unknown origin may be the only copy of an earlier cluster's data.
@@ -170,6 +218,7 @@ impl Files {
 
     /// Moves etcd's files aside, after which the directory can get its identity. Returns where etcd's files are.
     pub(super) fn finish(&self, is_founder: bool) -> io::Result<Vec<PathBuf>> {
+        fence::store(&self.places.default_etcd_wal(), &[(MIGRATED, b"")])?;
         create_dir(&self.data.join(ETCD_BACKUP).join("member"))?;
         // An etcd that was started by mistake creates `member/snap` again. A relative link would not survive the move.
         if !self.snap_backup().exists() && !self.snap.is_symlink() {

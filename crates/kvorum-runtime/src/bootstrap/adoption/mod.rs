@@ -30,6 +30,7 @@ pub use self::unswap::Unswap;
 use crate::bootstrap::context::StartContext;
 use crate::directory::claim::Claim;
 use crate::directory::identity::Identity;
+use crate::directory::member_folder::marker_advice;
 use crate::directory::table::UNSWAPPING;
 use crate::directory::{create, incarnation, read_identity, store_error};
 use crate::ending::StartError;
@@ -128,19 +129,9 @@ pub(crate) fn open(options: &MemberOptions) -> Result<Option<Adopter<'_>>, Start
     let stored = files
         .choice()
         .map_err(|error| unusable(options, error.to_string()))?;
-    match (
-        stored.map(|stored| message::decode(&stored).choice),
-        files.backups().first(),
-    ) {
-        (Some(Choice::Founder(_)), _) => Ok(None),
-        (None, Some(backup)) => Err(unusable(
-            options,
-            format!(
-                "{} holds the files of an earlier etcd; move it elsewhere",
-                backup.display()
-            ),
-        )),
-        (choice, _) => Adopter::open(options, choice.unwrap_or(Choice::None)).map(Some),
+    match stored.map(|stored| message::decode(&stored).choice) {
+        Some(Choice::Founder(_)) => Ok(None),
+        choice => Adopter::open(options, choice.unwrap_or(Choice::None)).map(Some),
     }
 }
 
@@ -163,6 +154,9 @@ fn finish(options: &MemberOptions) -> Result<(), StartError> {
     let claim = Claim::take(files.places.clone())?;
     if files.has_member() {
         return Ok(());
+    }
+    if !files.snap.exists() && !files.snap_backup().exists() {
+        return Err(unusable(options, marker_advice(&files.data)));
     }
     let is_founder = founder == standing.rank;
     if is_founder && LsmStore::exists(&files.store) != Ok(true) {

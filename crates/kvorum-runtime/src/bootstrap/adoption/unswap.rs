@@ -13,6 +13,7 @@ use kvorum_wal::{Disk, RealDisk};
 
 use super::files::{Files, etcds_log_files};
 use super::{SwapError, choosing, message};
+use crate::directory::member_folder::refuse_two_roots;
 use crate::directory::moves::{
     create_dir, entries_named, move_files_into, move_into, remove_file, remove_if_empty, rename,
 };
@@ -60,6 +61,7 @@ impl Unswap {
         }
         let files = Files::at(data_dir, wal_dir, store_dir);
         let lock = lock(data_dir)?;
+        refuse_two_roots(data_dir).map_err(io::Error::other)?;
         let journal = data_dir.join(UNSWAPPING);
         let begun = journal
             .try_exists()?
@@ -144,7 +146,8 @@ impl Unswap {
             table::is_small_file(name) || name.trim_end_matches(".tmp") == IDENTITY
         })?;
         move_files_into(&own, &self.aside)?;
-        remove_file(&files.log.join(LOCK))
+        remove_file(&files.log.join(LOCK))?;
+        files.remove_empty_root()
     }
 
     fn put_etcd_back(&self) -> io::Result<()> {

@@ -21,6 +21,7 @@ use crate::clock;
 use crate::directory::aside;
 use crate::directory::identity::Identity;
 use crate::directory::log_disk::LogDisk;
+use crate::directory::member_folder::refuse_two_roots;
 use crate::directory::moves::copy;
 use crate::directory::places::Places;
 use crate::directory::recovery::apply_log;
@@ -150,6 +151,7 @@ pub fn store_only_warning(revision: Revision) -> String {
 fn identity_in(from: &Path) -> Result<Identity, Error> {
     let invalid = |why: &str| ErrorKind::Invalid.in_directory(from, why);
     let damaged = |why: &dyn std::fmt::Display| ErrorKind::Damaged.in_directory(from, why);
+    refuse_two_roots(from).map_err(|error| invalid(&error.to_string()))?;
     let identity = Identity::load_read_only(&Places::at(from).root()).map_err(|error| damaged(&error))?;
     identity.filter(|identity| identity.started).ok_or_else(|| {
         match crate::directory::placement::member_below(from).or_else(|| aside::list(from).pop()) {

@@ -8,6 +8,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
 use kvorum_api::activity::now_ms;
+use kvorum_mvcc::FEATURE_LEVEL;
 use kvorum_options::MemberOptions;
 use kvorum_wal::disk::{RealDisk, sync_parent};
 
@@ -61,7 +62,8 @@ pub(super) fn make<T>(
     let result = fill(&stage).and_then(|filled| {
         // A restore takes long, and somebody may have put files there.
         refuse_content(&places)?;
-        install(&claim, &stage, filled.identity, Layout::Top).map_err(|error| match error {
+        let layout = Layout::of_new_member(options, FEATURE_LEVEL);
+        install(&claim, &stage, filled.identity, layout).map_err(|error| match error {
             ChangeError::Log(error) => error.into(),
             ChangeError::Identity(error) => ErrorKind::Target.caused_by(Cause::Identity(error)),
             error => ErrorKind::Target.in_directory(dir, error),

@@ -14,6 +14,7 @@ use crate::bootstrap::{evidence, initial};
 use crate::directory::claim::Claim;
 use crate::directory::contents::Contents;
 use crate::directory::identity::Identity;
+use crate::directory::member_folder::{FENCING_LEVEL, Vanished, vanished_advice};
 use crate::directory::notes::{MET_OTHER, MetOther, Notes, REMOVED, REMOVED_ID, USED};
 use crate::directory::placement::{self, refuse_nested_cluster, refuse_unfinished_restore};
 use crate::directory::places::{Layout, Places};
@@ -120,7 +121,27 @@ impl Volume {
 
     /// Why the member must not run with its data, and what to do.
     pub(super) fn bar(&self) -> Option<String> {
-        self.contents()?.bar.map(|bar| bar.to_string())
+        let contents = self.contents()?;
+        let has_vanished = match contents.vanished {
+            Vanished::No => false,
+            Vanished::Yes => true,
+            Vanished::IfFenced => self.has_run_at(self.identity.as_ref()?, FENCING_LEVEL),
+        };
+        if has_vanished {
+            return Some(vanished_advice(&self.options));
+        }
+        contents.bar.map(|bar| bar.to_string())
+    }
+
+    /// Whether the member has published this feature level or a later one. Files that cannot be read count as recent.
+    fn has_run_at(&self, identity: &Identity, level: u32) -> bool {
+        let stored = self
+            .stored
+            .get_or_init(|| stored::read(&self.options, identity, &self.claim).ok());
+        stored.as_ref().is_none_or(|stored| {
+            let own = stored.status.cluster.members.get(&identity.member);
+            own.is_some_and(|own| own.incarnation == identity.incarnation && own.feature_level >= level)
+        })
     }
 
     /// What the directory holds now. If that cannot be read, it [has changed](Volume::has_changed).
@@ -285,7 +306,10 @@ impl Volume {
         refuse_nested_cluster(dir).map_err(|why| self.unusable(why))?;
         if !self.options.formation.has_initial_data() {
             refuse_unfinished_restore(dir).map_err(|why| self.unusable(why))?;
-            self.store(initial::identity(&self.options, incarnation))?;
+            self.store(
+                initial::identity(&self.options, incarnation),
+                kvorum_mvcc::FEATURE_LEVEL,
+            )?;
             if self.options.formation.discover.is_some() {
                 tracing::info!("bootstrapping a new, empty cluster");
                 // This cluster was asked for, so it is no leftover of other options.
@@ -314,7 +338,7 @@ impl Volume {
             Some(_) => self.set_aside(cluster)?,
             None => {}
         }
-        self.store(Identity {
+        let identity = Identity {
             member: invitation.member,
             name: self.options.name.clone(),
             token: self.options.cluster_token.clone(),
@@ -323,7 +347,8 @@ impl Volume {
             incarnation,
             initial_members: Vec::new(),
             started: false,
-        })
+        };
+        self.store(identity, invitation.feature_level)
     }
 
     /// Deletes the data instead if `cluster` has all of it.
@@ -358,9 +383,10 @@ impl Volume {
         Ok(())
     }
 
-    fn store(&mut self, identity: Identity) -> Result<(), StartError> {
+    fn store(&mut self, identity: Identity, feature_level: u32) -> Result<(), StartError> {
+        let layout = Layout::of_new_member(&self.options, feature_level);
         self.claim
-            .create(&identity, Layout::Top)
+            .create(&identity, layout)
             .map_err(|error| error.at_start(self.dir()))?;
         self.identity = Some(identity);
         Ok(())

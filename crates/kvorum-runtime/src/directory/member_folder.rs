@@ -1,0 +1,115 @@
+//! Refuses the states in which one of etcd's runbooks has deleted or copied `member`, but not the member's data with it.
+//!
+//! Only the operator knows which of the two was meant, so each message has the commands for both.
+
+use std::path::Path;
+
+use kvorum_api::admin::etcd_ids::etcd_cluster_id;
+use kvorum_node::shell::word;
+use kvorum_options::MemberOptions;
+
+use super::aside;
+use super::identity::Identity;
+use super::moves::entries;
+use super::notes::FENCED;
+use super::placement::is_kept;
+use super::places::{Layout, Places};
+use super::table::{self, MEMBER};
+
+/// With etcd's flags, the releases from this feature level on have created `member`.
+pub(crate) const FENCING_LEVEL: u32 = 7;
+
+/// Whether `member` has vanished from beside a root at the top.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Vanished {
+    No,
+    Yes,
+    /// Releases up to 0.6 leave no note of their fence. The member had one if it has run a release of the [`FENCING_LEVEL`].
+    IfFenced,
+}
+
+pub(super) fn has_vanished(options: &MemberOptions, identity: &Identity) -> Vanished {
+    let places = Places::of(options);
+    let needs_fence = options.etcd.identity.is_some() && identity.started && places.layout == Layout::Top;
+    if !needs_fence || places.default_etcd_wal().exists() {
+        Vanished::No
+    } else if FENCED.path(&places.data).exists() {
+        Vanished::Yes
+    } else if began_with_etcds_flags(identity) && !is_kept(&places.data) {
+        Vanished::IfFenced
+    } else {
+        Vanished::No
+    }
+}
+
+/// For a member that has joined or was migrated, only the default token of `kvorum serve` shows the opposite.
+fn began_with_etcds_flags(identity: &Identity) -> bool {
+    if identity.initial_members.is_empty() {
+        identity.token != MemberOptions::default().cluster_token
+    } else {
+        identity.cluster_id() == etcd_cluster_id(&identity.initial_members)
+    }
+}
+
+pub(crate) fn vanished_advice(options: &MemberOptions) -> String {
+    let places = Places::of(options);
+    format!(
+        "its folder `member` is gone, but this member keeps its data beside that folder, so it was not reset; to keep the data, run \
+         `mkdir -p {}`; to reset the member, run {}",
+        quoted(&places.default_etcd_wal()),
+        command_to_set_aside(&places)
+    )
+}
+
+/// For a directory with a fence, and no data.
+pub(crate) fn marker_advice(data_dir: &Path) -> String {
+    format!(
+        "its folder `member` holds only the marker of a kvorum member, without the data; to get the data back, mount its disk, put back \
+         a copy of the whole data directory, or run `rm -r {0}` and restore a snapshot; to start without the data, run `rm -r {0}`",
+        quoted(&data_dir.join(MEMBER))
+    )
+}
+
+/// A directory has an identity in both roots. The message says what to do.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct TwoRoots(String);
+
+pub(crate) fn refuse_two_roots(data_dir: &Path) -> Result<(), TwoRoots> {
+    let top = Places::at(data_dir).with(Layout::Top);
+    let below = top.with(Layout::BelowMember);
+    if !top.has_identity() || !below.has_identity() {
+        return Ok(());
+    }
+    Err(TwoRoots(format!(
+        "it holds the data of two members, one in its folder `member` and one beside it; to use the one in the folder, run {}; to use \
+         the other, run `mv {} {}`",
+        command_to_set_aside(&top),
+        quoted(&below.root()),
+        quoted(&aside::unused(data_dir, table::SET_ASIDE))
+    )))
+}
+
+/// The command, in backquotes, that sets the data of a root at the top aside.
+fn command_to_set_aside(places: &Places) -> String {
+    let aside = quoted(&aside::unused(&places.data, table::SET_ASIDE));
+    let data: Vec<String> = table::data()
+        .map(|name| places.entry(name))
+        .filter(|entry| entry.exists() && places.log.as_ref() != Some(entry))
+        .map(|entry| quoted(&entry))
+        .collect();
+    let mut command = format!("mkdir {aside} && mv {} {aside}", data.join(" "));
+    if let Some(log) = places
+        .log
+        .as_ref()
+        .filter(|log| entries(log).is_ok_and(|files| !files.is_empty()))
+    {
+        command += &format!(" && mkdir {aside}/log && mv {}/* {aside}/log", quoted(log));
+    }
+    format!("`{command}`")
+}
+
+fn quoted(path: &Path) -> String {
+    let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+    word(&path.to_string_lossy()).into_owned()
+}
