@@ -101,7 +101,7 @@ pub fn member_to_restore<'a>(value_of: &dyn Fn(&str) -> &'a str) -> Result<Membe
     }
     let mut serve = MemberOptions::default();
     cluster::directories(&values, &mut serve, &mut Vec::new());
-    cluster::membership(&values, &mut serve, |_| false)?;
+    cluster::membership(&values, &mut serve, false)?;
     serve.validate().map_err(|error| error.to_string())?;
     Ok(serve)
 }
