@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use kvorum_mvcc::FEATURE_LEVEL;
 use kvorum_node::peers::BootstrapRefusals;
 use kvorum_options::MemberOptions;
 
@@ -95,14 +96,16 @@ pub(super) fn restore_logged(
 
 /// Detects data loss when an initial member starts with an empty directory. Asks the other initial members whether this
 /// member has run before, and fails if so. This is for members that start as etcd or a replaced system does, and so may not wait.
+///
+/// Returns the feature level of the cluster, which may already run without this member.
 pub(super) fn ask_peers(
     options: &MemberOptions,
     identity: &Identity,
     context: &mut StartContext<'_>,
-) -> Result<(), StartError> {
+) -> Result<u32, StartError> {
     let peers = others(options);
     if peers.is_empty() {
-        return Ok(());
+        return Ok(FEATURE_LEVEL);
     }
     // Members that start at once ask each other. This one has no log yet, so it has no objection that they must wait for.
     context.answer_peers(ASKING)?;
@@ -115,11 +118,15 @@ pub(super) fn ask_peers(
     };
     let answers = context.unless_stopped(async { ask_all(peers, ask).all().await })?;
     let mut beginning = BootstrapRefusals::new(identity.initial_members.len());
+    let mut level = None;
     for (answer, address) in answers {
         match answer {
-            Ok(_) => {}
+            Ok(peer) => level = level.max(Some(peer.feature_level)),
             Err(status) if forbids(&mut beginning, &status, &address, identity.member) => {
                 let advice = match Ground::against(identity.member, &status) == Ground::OtherFounders {
+                    true if options.etcd.identity.is_some() => {
+                        "; if this member was added to a running cluster, set --initial-cluster-state=existing"
+                    }
                     true => "; if this member was added to a running cluster, start it with --join",
                     false => "",
                 };
@@ -132,5 +139,5 @@ pub(super) fn ask_peers(
             ),
         }
     }
-    Ok(())
+    Ok(level.unwrap_or(FEATURE_LEVEL))
 }

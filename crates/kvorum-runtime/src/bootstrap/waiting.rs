@@ -127,7 +127,10 @@ impl<'a, 'c> Waiting<'a, 'c> {
             if directory.identity.started {
                 // Also if this start fails: the operator may try etcd next.
                 fence(options);
-            } else if !directory.identity.initial_members.is_empty() && !options.may_wait() {
+            } else if self.evidence.on_disk == OnDisk::Identity
+                && !directory.identity.initial_members.is_empty()
+            {
+                // The first start was interrupted, and the cluster may have changed since.
                 initial::ask_peers(options, &directory.identity, self.context)?;
             }
             match Recovered::open(options, directory) {
@@ -267,12 +270,7 @@ impl<'a, 'c> Waiting<'a, 'c> {
     fn take(&mut self, origin: Origin, volume: &mut Volume) -> Result<Round, StartError> {
         match origin {
             Origin::Own => {}
-            Origin::Initial => {
-                if self.context.lobby.is_open() {
-                    self.context.lobby.wait_for("this member bootstraps the cluster");
-                }
-                volume.found(self.incarnation)?;
-            }
+            Origin::Initial => return self.bootstrap(volume),
             Origin::Standby => {
                 volume.vacate()?;
                 standby::copy_source(&volume.options, self.context)?;
@@ -287,6 +285,27 @@ impl<'a, 'c> Waiting<'a, 'c> {
             },
             Origin::Discovered { leader, uuid } => return self.join_leader(leader, uuid, volume),
         }
+        Ok(Round::Done)
+    }
+
+    fn bootstrap(&mut self, volume: &mut Volume) -> Result<Round, StartError> {
+        if self.context.lobby.is_open() {
+            self.context.lobby.wait_for("this member bootstraps the cluster");
+        }
+        let options = &volume.options;
+        let feature_level = if self.evidence.may_wait || options.formation.has_initial_data() {
+            kvorum_mvcc::FEATURE_LEVEL
+        } else {
+            initial::ask_peers(
+                options,
+                &initial::identity(options, self.incarnation),
+                self.context,
+            )?
+        };
+        if volume.has_changed() {
+            return Ok(Round::Disturbed);
+        }
+        volume.found(self.incarnation, feature_level)?;
         Ok(Round::Done)
     }
 

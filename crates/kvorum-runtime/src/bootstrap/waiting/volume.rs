@@ -301,15 +301,12 @@ impl Volume {
     }
 
     /// Makes the directory that of an initial member of a new cluster.
-    pub(super) fn found(&mut self, incarnation: u128) -> Result<(), StartError> {
+    pub(super) fn found(&mut self, incarnation: u128, feature_level: u32) -> Result<(), StartError> {
         let dir = &self.options.data_dir;
         refuse_nested_cluster(dir).map_err(|why| self.unusable(why))?;
         if !self.options.formation.has_initial_data() {
             refuse_unfinished_restore(dir).map_err(|why| self.unusable(why))?;
-            self.store(
-                initial::identity(&self.options, incarnation),
-                kvorum_mvcc::FEATURE_LEVEL,
-            )?;
+            self.store(initial::identity(&self.options, incarnation), feature_level)?;
             if self.options.formation.discover.is_some() {
                 tracing::info!("bootstrapping a new, empty cluster");
                 // This cluster was asked for, so it is no leftover of other options.
@@ -444,7 +441,10 @@ mod tests {
         let mut volume = Volume::open(&options).unwrap();
         std::fs::create_dir(placement::restoring_inside(&options.data_dir)).unwrap();
 
-        let error = volume.found(7).unwrap_err().to_string();
+        let error = volume
+            .found(7, kvorum_mvcc::FEATURE_LEVEL)
+            .unwrap_err()
+            .to_string();
         assert!(error.contains("restore again"), "{error}");
     }
 
@@ -454,7 +454,7 @@ mod tests {
         let mut options = MemberOptions::default();
         options.data_dir = temporary.path().join("member");
         let mut volume = Volume::open(&options).unwrap();
-        volume.found(7).unwrap();
+        volume.found(7, kvorum_mvcc::FEATURE_LEVEL).unwrap();
 
         let note = options.data_dir.join(REMOVED.0);
         std::fs::create_dir(&note).unwrap();
