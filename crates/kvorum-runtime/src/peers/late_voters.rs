@@ -33,6 +33,12 @@ impl PeerNet {
             return Ok(());
         }
 
+        // Without --join, a member names the ID that its cluster token gives it. It must not join because of a wrong token.
+        let has_other_token = joiner.others.keys().any(|planned| *planned != id);
+        if has_other_token && replica.identity().founders.contains_key(&id) {
+            return Err(refusal(&Rejection::OtherFounders, status.id));
+        }
+
         // Restored or migrated data may need the joiner for its first election. One of two voters is a part of every majority.
         let is_one_of_two = configuration.voters.len() == 2 && configuration.is_voter(status.id);
         if status.cluster.uuid != 0 && !is_one_of_two {

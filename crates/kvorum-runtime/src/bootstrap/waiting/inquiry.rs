@@ -55,11 +55,18 @@ impl Inquiry {
             addresses: options.initial_member_addresses(member),
         });
         let addresses = options.peer_addresses().iter().map(ToString::to_string).collect();
+        let mut as_joiner = Hello::of_joiner(&options.name, addresses);
+        if let Some(planned) = identity.filter(|identity| identity.cluster_uuid == 0) {
+            // The ID depends on the cluster token, so the cluster can tell an initial member with a wrong one.
+            as_joiner
+                .others
+                .insert(planned.member, as_joiner.addresses.clone());
+        }
         Inquiry {
             calls: calls.clone(),
             peers: peers.chain(caller.cloned()).collect(),
             as_member: identity.map(|identity| own_hello(identity, 0, &MemberRecord::default())),
-            as_joiner: Hello::of_joiner(&options.name, addresses),
+            as_joiner,
             is_forced: false,
         }
     }
