@@ -10,7 +10,7 @@ pub(crate) enum Loss {
     DamagedLog,
     /// The data is incomplete or must not be used. The member still has its identity, so its peers can report its replacement.
     Data,
-    /// The owner of the files is unknown, so the member never moves them by itself.
+    /// The owner of the files is unknown, or they have another history than the cluster. The operator must move them.
     Identity,
 }
 

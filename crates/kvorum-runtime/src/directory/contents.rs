@@ -50,7 +50,9 @@ impl Contents {
         Ok(Contents {
             // That operation must finish first, or it would take the files of the migration along.
             is_of_etcd: (is_migrating || has_files_of_etcd) && !is_giving_up(&places),
-            bar: identity.as_ref().and_then(|identity| Bar::find(dir, identity)),
+            bar: identity
+                .as_ref()
+                .and_then(|identity| Bar::find(options, identity)),
             vanished: identity
                 .as_ref()
                 .map_or(Vanished::No, |identity| has_vanished(options, identity)),
@@ -75,11 +77,12 @@ fn is_giving_up(places: &Places) -> bool {
 }
 
 impl Bar {
-    fn find(dir: &Path, identity: &Identity) -> Option<Bar> {
+    fn find(options: &MemberOptions, identity: &Identity) -> Option<Bar> {
+        let dir = &options.data_dir;
         if let Err(error) = notes::check(dir) {
             return Some(Bar::UnreadableNote(error));
         }
-        let yielded = yielded::objection(dir, identity).map(Bar::Yielded);
+        let yielded = yielded::objection(options, identity).map(Bar::Yielded);
         yielded.or_else(|| duplicate::objection(dir, identity).map(Bar::Duplicate))
     }
 }

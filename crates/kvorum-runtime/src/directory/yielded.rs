@@ -7,7 +7,9 @@ use std::io;
 use std::path::Path;
 
 use kvorum_node::shell::word;
+use kvorum_options::MemberOptions;
 
+use super::advice::{Loss, way_back};
 use super::identity::Identity;
 use super::notes::{Notes, YIELDED};
 
@@ -21,25 +23,26 @@ pub(super) fn is_valid(line: &str) -> bool {
     })
 }
 
-/// Why the member in `dir` must not start, and what to do.
-pub(crate) fn objection(dir: &Path, identity: &Identity) -> Option<String> {
+/// Why the member must not start, and what to do.
+pub(crate) fn objection(options: &MemberOptions, identity: &Identity) -> Option<String> {
+    let dir = &options.data_dir;
     let line = match Notes::read(dir).yielded {
         Ok(line) => line?,
         Err(error) => return Some(error.to_string()),
     };
     let cause = line.strip_prefix(&format!("{:032x} ", identity.incarnation))?;
-    Some(advice(dir, &identity.name, cause.trim_end()))
+    Some(advice(options, cause.trim_end()))
 }
 
-pub(crate) fn advice(dir: &Path, name: &str, cause: &str) -> String {
+pub(crate) fn advice(options: &MemberOptions, cause: &str) -> String {
+    let dir = &options.data_dir;
     let file = YIELDED.path(dir);
     let file = file.strip_prefix(dir).unwrap_or(&file).display();
     format!(
         "{cause}, and this member lacks a majority of the later configuration, so it does not serve; its files are kept, and may \
-         have writes that the others lack: `kvorum restore {} --data-dir NEW_DIR` makes a new cluster of them; to return to the \
-         others, move this directory aside, run `kvorum member replace {}` on them, and start this member with --join (with \
-         --discover, only move it aside); if they are gone for good, delete the file `{file}`",
+         have writes that the others lack: `kvorum restore {} --data-dir NEW_DIR` makes a new cluster of them; \
+         {}; if the others are gone for good, delete the file `{file}`",
         word(&dir.to_string_lossy()),
-        word(name)
+        way_back(options, Loss::Identity)
     )
 }

@@ -326,11 +326,7 @@ impl Network {
             initial_members(options, identity),
         );
         let cluster = recovered.replica.node.cluster_with_leaving();
-        let history = OwnHistory::new(
-            apply.machine().reader(),
-            handle.status().commit,
-            directory.places.data.clone(),
-        );
+        let history = OwnHistory::new(apply.machine().reader(), handle.status().commit, options.clone());
         let context = runtime.enter();
         let net = PeerNet::new(
             peers.calls,

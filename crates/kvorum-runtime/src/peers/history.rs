@@ -7,7 +7,6 @@ mod copies;
 mod message;
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, Once};
 use std::time::{Duration, Instant};
 
@@ -17,6 +16,7 @@ use kvorum_mvcc::{LsmStore, Reader};
 use kvorum_node::NodeStatus;
 use kvorum_node::history::{Difference, History, Membership, Rival, Rivals, Witness};
 use kvorum_node::shell::word;
+use kvorum_options::MemberOptions;
 use kvorum_proto::current::HistoryWitness;
 use kvorum_raft::{Configuration, Index, MEMBERS_MAX, MemberId};
 use tokio::time::{sleep, timeout};
@@ -48,7 +48,7 @@ pub(crate) struct OwnHistory {
     state: Reader<LsmStore>,
     /// Until this entry is applied, the state lacks a part of what the member had committed before its start.
     committed_at_start: Index,
-    data_dir: PathBuf,
+    options: MemberOptions,
     yielding: Once,
     /// Held while this member finds out whether forced rivals are copies.
     examining: Arc<tokio::sync::Mutex<()>>,
@@ -57,11 +57,15 @@ pub(crate) struct OwnHistory {
 }
 
 impl OwnHistory {
-    pub(crate) fn new(state: Reader<LsmStore>, committed_at_start: Index, data_dir: PathBuf) -> OwnHistory {
+    pub(crate) fn new(
+        state: Reader<LsmStore>,
+        committed_at_start: Index,
+        options: MemberOptions,
+    ) -> OwnHistory {
         OwnHistory {
             state,
             committed_at_start,
-            data_dir,
+            options,
             yielding: Once::new(),
             examining: Arc::default(),
             namesakes: Mutex::default(),
@@ -305,7 +309,7 @@ impl Shared {
             return;
         };
         let hello = self.links().own().clone();
-        let dir = &self.history.data_dir;
+        let dir = &self.history.options.data_dir;
         self.history.yielding.call_once(|| {
             let cause = format!(
                 "{} has another history of this cluster ({})",
@@ -317,7 +321,7 @@ impl Shared {
                     "cannot note in the data directory that this member must not start again: {error}"
                 );
             }
-            (self.on_end)(End::Stranger(yielded::advice(dir, &hello.name, &cause)));
+            (self.on_end)(End::Stranger(yielded::advice(&self.history.options, &cause)));
         });
     }
 
@@ -333,7 +337,7 @@ impl Shared {
         if !self.replica.status().configuration.contains(peer) {
             return;
         }
-        let dir = &self.history.data_dir;
+        let dir = &self.history.options.data_dir;
         self.history.yielding.call_once(|| {
             tracing::error!("{}", refusal.message());
             if let Err(error) = duplicate::note(dir, own.incarnation) {
