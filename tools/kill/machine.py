@@ -29,7 +29,7 @@ class Killed(Exception):
 class Layout:
     # The subcommand that creates the data directory, and thereby chooses its root: `serve` or `etcd`.
     creator: str
-    # Those of `data`, `log` and `store` that are mount points.
+    # Those of `data`, `data/member`, `log` and `store` that are mount points.
     mounts: tuple[str, ...] = ()
 
     def __str__(self) -> str:

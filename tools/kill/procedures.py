@@ -175,7 +175,7 @@ class Restore(Procedure):
     # Only etcdutl has a flag for the log's directory, and no command has one for the store's.
     layouts = (
         *(Layout("serve", mounts) for mounts in [(), ("data",)]),
-        *(Layout("etcd", mounts) for mounts in [(), ("data",), ("log",), ("data", "log")]),
+        *(Layout("etcd", mounts) for mounts in [(), ("data",), ("log",), ("data", "log"), ("data", "data/member")]),
     )
     is_command = True
 

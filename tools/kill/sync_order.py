@@ -16,9 +16,9 @@ from pathlib import PurePath
 
 from operations import Operation
 
-RECORD = re.compile(r"identity(\.moving)?|journal|proposal|choice|unswapping|discarding")
-# Another record has said that these directories can go, so their content may go in any order.
-WASTE = re.compile(r"\.recovering-.*|\.discarding.*")
+RECORD = re.compile(r"identity(\.moving|\.leaving)?|journal|proposal|choice|unswapping|discarding")
+# An earlier step has taken these directories out of use, so their content may go in any order.
+WASTE = re.compile(r"\.recovering-.*|\.kvorum-fence")
 # Nothing depends on locks and on files without a name.
 DISPENSABLE = re.compile(r"lock|.* \(deleted\)")
 
