@@ -37,6 +37,8 @@ pub(crate) mod places;
 pub(crate) mod recovery;
 pub(crate) mod space;
 pub(crate) mod table;
+#[cfg(test)]
+mod tests;
 pub(crate) mod yielded;
 
 use std::path::{Path, PathBuf};
@@ -536,30 +538,4 @@ pub(crate) fn others(options: &MemberOptions) -> Vec<String> {
         .filter(|initial_member| initial_member.name != options.name)
         .flat_map(|initial_member| options.initial_member_addresses(initial_member))
         .collect()
-}
-
-#[cfg(test)]
-#[allow(clippy::unwrap_used)]
-mod tests {
-    use std::os::unix::fs::PermissionsExt;
-
-    use super::*;
-
-    #[test]
-    fn only_access_of_other_users_is_removed() {
-        let dir = tempfile::tempdir().unwrap();
-        let modes = [
-            (0o755, 0o700),
-            (0o777, 0o700),
-            (0o750, 0o750),
-            (0o2770, 0o2770),
-            (0o1777, 0o1777),
-        ];
-        for (mode, expected) in modes {
-            std::fs::set_permissions(dir.path(), std::fs::Permissions::from_mode(mode)).unwrap();
-            restrict(dir.path()).unwrap();
-            let mode = std::fs::metadata(dir.path()).unwrap().permissions().mode();
-            assert_eq!(mode & 0o7777, expected);
-        }
-    }
 }

@@ -19,7 +19,8 @@ use super::table::{DISCARDING, Fate, IDENTITY, LOCK};
 impl Claim {
     pub(crate) fn discard(&self) -> io::Result<()> {
         let places = self.places()?;
-        replace_file_durably(&RealDisk, &places.entry(DISCARDING), &intent(&places))?;
+        let intent = directories(&places).join("\n");
+        replace_file_durably(&RealDisk, &places.entry(DISCARDING), intent.as_bytes())?;
         remove_file(&places.entry(IDENTITY))?;
         delete_remains(&places)
     }
@@ -35,20 +36,24 @@ pub(super) fn resume(places: &Places) -> io::Result<()> {
         return remove_file(&file);
     }
     // With other flags or mounts, the directories may hold the only copy of other data. The start refuses whatever is in them.
-    if fs::read(&file)? != intent(places) {
+    let intent = fs::read_to_string(&file).unwrap_or_default();
+    let is_intended = |dir: &String| intent.lines().any(|line| line == dir);
+    if !directories(places).iter().all(is_intended) {
         return remove_file(&file);
     }
     delete_remains(places)
 }
 
-/// Names the configured directories, with their inodes. Device numbers may change with a reboot.
-fn intent(places: &Places) -> Vec<u8> {
-    let mut text = "kvorum-discard 1\n".to_owned();
-    for dir in places.log.iter().chain(&places.store) {
-        let inode = dir.metadata().map_or(0, |found| found.ino());
-        text += &format!("{inode} {}\n", dir.display());
-    }
-    text.into_bytes()
+/// Identifies the existing directories of the log and the store by inode and path. Device numbers may change with a reboot.
+fn directories(places: &Places) -> Vec<String> {
+    let identify = |part| {
+        let dir = places.dir(part).canonicalize().ok()?;
+        Some(format!("{} {}", dir.metadata().ok()?.ino(), dir.display()))
+    };
+    [Part::Log, Part::Store]
+        .into_iter()
+        .filter_map(identify)
+        .collect()
 }
 
 fn delete_remains(places: &Places) -> io::Result<()> {
