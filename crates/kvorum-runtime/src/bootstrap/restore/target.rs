@@ -114,7 +114,9 @@ fn install(claim: &Claim, stage: &Path, mut identity: Identity, layout: Layout) 
     identity.started = true;
     identity.store(&RealDisk, stage)?;
     claim.install(stage, layout, term)?;
-    Ok(remove_stage(stage)?)
+    remove_stage(stage)?;
+    // Scripts move `member` away, and then expect an empty directory.
+    Ok(remove_file(&claim.places()?.entry(LOCK))?)
 }
 
 /// A term above all terms of the old cluster.
