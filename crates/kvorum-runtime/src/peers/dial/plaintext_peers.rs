@@ -52,7 +52,8 @@ impl PlaintextPeers {
             let urls = identity.founders.iter().flat_map(|(_, urls)| urls);
             let addresses = urls.filter_map(|url| url.strip_prefix("http://"));
             state.addresses = addresses.map(str::to_owned).collect();
-            state.is_dirty = !state.addresses.is_empty();
+            // The file of an earlier member outlasts the deletion of `member`.
+            state.is_dirty = true;
         }
         PlaintextPeers {
             data_dir: options.data_dir.clone(),
