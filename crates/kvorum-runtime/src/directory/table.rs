@@ -176,3 +176,40 @@ pub(super) fn small_files() -> impl Iterator<Item = &'static Entry> {
 pub(crate) fn is_small_file(name: &str) -> bool {
     small_files().any(|entry| entry.name == name)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn printed(entry: &Entry) -> String {
+        let name = entry.name;
+        let place = if entry.is_in_root { "root" } else { "top" };
+        let (wildcard, data) = match entry.worth {
+            Nothing => ("", "no"),
+            Data => ("", "yes"),
+            Kept => ("*", "kept"),
+        };
+        let fate = match entry.fate {
+            Moves => "moves",
+            Cleared => "cleared",
+            Outlasts => "outlasts",
+        };
+        let start = match entry.unreadable {
+            Unreadable::Ignored => "goes on",
+            Unreadable::Needed | Unreadable::Checked(_) => "stops",
+        };
+        format!("| `{name}{wildcard}` | {place} | {data} | {fate} | {start}")
+    }
+
+    #[test]
+    fn design_page_prints_the_table() {
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/design/data-directory.md");
+        let page = std::fs::read_to_string(path).unwrap();
+        let rows = page
+            .lines()
+            .skip_while(|line| !line.starts_with("| Entry | Place"))
+            .skip(2);
+        let without_meaning: Vec<&str> = rows.map_while(|row| Some(row.rsplit_once(" | ")?.0)).collect();
+        assert_eq!(without_meaning, TABLE.iter().map(printed).collect::<Vec<_>>());
+    }
+}
