@@ -48,7 +48,7 @@ def force_in_isolation(world: World, clone: Cluster) -> None:
     # Only etcd's flags can force a cluster.
     clone.kind = Kind.ETCD_FLAGS
     machine.disk.suit_etcd_flags()
-    (machine.disk.data / ".force-new-cluster-used").unlink(missing_ok=True)
+    (machine.disk.root / ".force-new-cluster-used").unlink(missing_ok=True)
 
     # Some clones are stopped before they have committed the entry that removes their peers.
     last_line = "forced a new cluster" if world.chance(0.2) else "ready to serve client requests"

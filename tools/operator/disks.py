@@ -38,12 +38,18 @@ class Disk:
         return self.home / "data"
 
     @property
+    def root(self) -> Path:
+        """The directory of the identity."""
+        below = self.data / "member/kvorum"
+        return below if below.is_dir() and not (self.data / "identity").exists() else self.data
+
+    @property
     def log(self) -> Path:
-        return (self.home if self.is_log_apart else self.data) / "log"
+        return (self.home if self.is_log_apart else self.root) / "log"
 
     @property
     def store(self) -> Path:
-        return (self.home if self.is_store_apart else self.data) / "store"
+        return (self.home if self.is_store_apart else self.root) / "store"
 
     def copy(self, home: Path) -> "Disk":
         """The copy is sparse, because most of a log is reserved space."""
@@ -87,16 +93,16 @@ class Disk:
         """Moves the store into the data directory, because etcd's flags have no other place for it."""
         if self.is_store_apart and self.store.exists():
             self.unmount()
-            self.store.rename(self.data / "store")
+            self.store.rename(self.root / "store")
         self.is_store_apart = False
 
     def place_parts(self) -> bool:
         """Moves what a restore has put into the data directory to where the settings have it. False if nothing moves."""
-        parts = [part for part in (self.log, self.store) if part.parent != self.data]
-        misplaced = [part for part in parts if (self.data / part.name).exists()]
+        parts = [part for part in (self.log, self.store) if part.parent != self.root]
+        misplaced = [part for part in parts if (self.root / part.name).exists()]
         for part in misplaced:
-            shutil.copytree(self.data / part.name, part, dirs_exist_ok=True)
-            shutil.rmtree(self.data / part.name)
+            shutil.copytree(self.root / part.name, part, dirs_exist_ok=True)
+            shutil.rmtree(self.root / part.name)
         return bool(misplaced)
 
     def set_aside(self, name: str) -> Path:
@@ -104,16 +110,18 @@ class Disk:
         self.unmount()
         aside = self.data / name
         aside.mkdir()
-        for part in (self.data / "identity", self.data / "vote", self.data / "recovery", self.log, self.store):
+        for part in (self.root / "identity", self.root / "vote", self.data / "recovery", self.log, self.store):
             if part.exists():
                 part.rename(aside / part.name)
+        if (self.data / "member").exists():
+            (self.data / "member").rename(aside / "member")
         return aside
 
     def link_parts(self) -> None:
         """Makes the data directory a source for a restore."""
         for part in (self.log, self.store):
-            if part.exists() and not (self.data / part.name).exists():
-                (self.data / part.name).symlink_to(part)
+            if part.exists() and not (self.root / part.name).exists():
+                (self.root / part.name).symlink_to(part)
 
     def detach_volume(self) -> None:
         """Leaves an empty mount point in the place of the data directory."""

@@ -204,7 +204,7 @@ def replace(world: World) -> None:
 
 
 def former_members(world: World) -> list[Machine]:
-    return [spare for spare in world.cluster.spares if (spare.disk.data / "identity").exists()]
+    return [spare for spare in world.cluster.spares if (spare.disk.root / "identity").exists()]
 
 
 def start_former_member(world: World) -> None:

@@ -151,7 +151,7 @@ def restore_unfinished_directory(world: World) -> None:
     member.disk = Disk(world.new_path("disks", member.name))
     member.data = Data.LOST
     world.start([member])
-    within(10.0, (member.disk.store / "CURRENT").exists, 0.003)
+    within(10.0, lambda: (member.disk.store / "CURRENT").exists(), 0.003)
     world.stop([member], kill=True)
     target = world.new_path("saved", "restored")
     outcome = world.run("restore", member.disk.data, f"--data-dir={target}")

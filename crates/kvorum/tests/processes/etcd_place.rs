@@ -168,7 +168,7 @@ async fn three_members_of_a_procfile() {
                 .dir
                 .path()
                 .join(format!("{}.etcd", member.name))
-                .join("identity")
+                .join("member/kvorum/identity")
                 .exists()
         );
         member.wait_for_log("--enable-pprof has no effect").await;

@@ -10,7 +10,7 @@ use crate::program::{Ran, command, eventually, run, try_run};
 
 const REPORT: &str = "while this member ran";
 
-async fn shell(dir: &Path, script: &str) {
+pub async fn shell(dir: &Path, script: &str) {
     let mut shell = tokio::process::Command::new("sh");
     let status = shell.current_dir(dir).args(["-ec", script]).status().await;
     assert!(status.unwrap().success(), "{script}");
@@ -167,7 +167,21 @@ async fn member_starts_after_kubeadms_rollback_or_names_the_way_out() {
     };
     start(&mut member).await;
     member.client().put("before", "v").await.unwrap();
+
+    // With the data below `member`, nothing that is newer than the copy remains.
     shell(dir.path(), "cp -R data copy").await;
+    member.kill().await;
+    start(&mut member).await;
+    member.client().put("between", "v").await.unwrap();
+    shell(dir.path(), ROLLBACK).await;
+    member.kill().await;
+    assert_eq!(start(&mut member).await, 1);
+
+    member.kill().await;
+    shell(dir.path(), crate::member_folder::TO_OLD_ROOT).await;
+    start(&mut member).await;
+    member.client().put("before", "v").await.unwrap();
+    shell(dir.path(), "rm -r copy; cp -R data copy").await;
     member.client().put("between", "v").await.unwrap();
 
     // The running member adds nothing to the copy, so that stays usable.

@@ -220,7 +220,7 @@ async fn force_new_cluster_acts_once_and_only_without_a_working_cluster() {
         .await;
     cluster.members[0].kill().await;
     let survivor = cluster.members[0].data_dir.clone();
-    std::fs::remove_file(survivor.join(".force-new-cluster-used")).unwrap();
+    std::fs::remove_file(survivor.join("member/kvorum/.force-new-cluster-used")).unwrap();
     start(&mut cluster, 0, FORCE);
     cluster.members[0].wait_for_log("forced a new cluster").await;
     let list = members(&cluster.members[0]).await;

@@ -2,6 +2,7 @@
 //!
 //! `KVORUM_TEST_RELEASED` names the program of a release from 0.2.0 on; `tools/release/build` builds them.
 
+mod roots;
 mod sites;
 
 use std::process::Stdio;

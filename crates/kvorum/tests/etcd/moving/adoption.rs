@@ -377,8 +377,16 @@ async fn restored_directories_and_copies_are_adopted_only_if_that_is_safe() {
         let etcd = Ran::of(member_command(&cluster, 0, Etcd, &[])).await;
         assert!(etcd.code.is_some_and(|code| code != 0), "{etcd:?}");
     }
+
+    // The backup of the first migration does not prevent a second one.
     std::fs::remove_dir_all(data.join("member")).unwrap();
-    std::fs::rename(dir.join("restored"), data.join("member")).unwrap();
+    copy(&dir.join("restored"), &data.join("member"));
+    start(&mut cluster, 0, Kvorum, &[]);
+    assert_eq!(summary(&cluster.members[0]).await, before);
+    cluster.members[0].kill().await;
+    assert!(data.join("etcd-backup-1/member/snap/db").exists());
+
+    copy(&dir.join("restored/."), &data.join("member"));
     let refused = Ran::of(member_command(&cluster, 0, Kvorum, &[])).await;
     refused.failed(
         1,

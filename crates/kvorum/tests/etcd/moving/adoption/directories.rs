@@ -65,8 +65,8 @@ async fn etcd_refuses_new_restored_and_older_directories() {
         assert!(has(&cluster, "key").await);
         cluster.members[0].kill().await;
         assert_etcd_refuses(&cluster, &[]).await;
-        // As version 0.3.0 leaves it.
-        fs::remove_dir_all(data.join("member")).unwrap();
+        // The next start creates the fence again.
+        fs::remove_dir_all(data.join("member/wal")).unwrap();
     }
 }
 
@@ -126,7 +126,7 @@ async fn unswap_checks_first_and_completes_an_interrupted_run() {
     ] {
         fs::rename(data.join(part), &away).unwrap();
         unswap(&data, &[]).await.failed(1, &["missing or unusable"]);
-        assert!(data.join("store/CURRENT").exists() && is_fenced(&cluster.members[0]));
+        assert!(data.join("member/kvorum/store/CURRENT").exists() && is_fenced(&cluster.members[0]));
         fs::rename(&away, data.join(part)).unwrap();
     }
 
@@ -253,21 +253,26 @@ async fn mount_points_work_and_unsuitable_ones_are_refused_before_the_fence() {
     let kvorum = member_command(&cluster, 0, Kvorum, &[]);
     for (mounts, refusal) in [
         (
-            "mkdir log; mount -t tmpfs -o size=64m none log",
+            "mkdir -p member/kvorum/log; mount -t tmpfs -o size=64m none member/kvorum/log",
             "not enough space",
         ),
         (
-            "mkdir store; mount -t tmpfs -o size=1m none store",
+            "mkdir member/kvorum/store; mount -t tmpfs -o size=1m none member/kvorum/store",
             "not enough space",
         ),
-        ("mount -t tmpfs -o ro none log", "cannot write to"),
+        ("mount -t tmpfs -o ro none member/kvorum/log", "cannot write to"),
     ] {
         Ran::of(mounted(&data, mounts, &kvorum))
             .await
             .failed(1, &[refusal]);
         assert_eq!(files(&data.join("member")), original);
     }
-    for dirs in ["member/wal", "member/snap", "member", "log store"] {
+    for dirs in [
+        "member/wal",
+        "member/snap",
+        "member",
+        "member/kvorum/log member/kvorum/store",
+    ] {
         let mounts = format!("for dir in {dirs}; do mkdir -p $dir; mount --bind $dir $dir; done");
         cluster.members[0].start_as(mounted(&data, &mounts, &kvorum));
         assert!(has(&cluster, "key").await);
@@ -275,7 +280,10 @@ async fn mount_points_work_and_unsuitable_ones_are_refused_before_the_fence() {
         let unswap = crate::program::command(["unswap", "--yes", "--data-dir", text(&data)]);
         let ran = Ran::of(mounted(&data, &mounts, &unswap)).await;
         assert_eq!(ran.code, Some(0), "{dirs}: {ran:?}");
-        assert_eq!(files(&data.join("member")), original, "{dirs}");
+        // kvorum's files stay on their mount.
+        let mut of_etcd = files(&data.join("member"));
+        of_etcd.retain(|file, _| !file.starts_with("kvorum"));
+        assert_eq!(of_etcd, original, "{dirs}");
     }
     assert!(data.join("set-aside-swap-4/store/CURRENT").exists());
 }

@@ -1,0 +1,72 @@
+//! A root at the top rolls back to the release, which refuses a root below `member/`.
+
+use tempfile::TempDir;
+
+use super::{Release, release, released};
+use crate::cluster::{Member, PATIENCE, turn};
+use crate::member_folder::{Machine, as_etcd};
+use crate::program::{Ran, eventually, try_run};
+
+#[tokio::test]
+#[ignore = "needs a released program in KVORUM_TEST_RELEASED"]
+async fn directory_of_the_release_keeps_its_root_and_rolls_back() {
+    let mut machine = Machine::new().await;
+    machine.serves_as(released(&machine.command()), 0).await;
+    // Earlier releases create no such folder, and their directories open without it.
+    if release().await >= Release::V0_4 {
+        machine.shell("rm -r data/member").await;
+        machine.follow("to keep the data").await;
+    }
+    machine.serves(1).await;
+    machine.serves_as(released(&machine.command()), 2).await;
+}
+
+#[tokio::test]
+#[ignore = "needs a released program in KVORUM_TEST_RELEASED"]
+async fn release_refuses_a_root_below_member() {
+    let mut machine = Machine::new().await;
+    machine.serves(0).await;
+    let refused = Ran::of(released(&machine.command())).await;
+    assert!(
+        refused.code == Some(1) && !refused.stderr.contains("unswap"),
+        "{refused:?}"
+    );
+    machine.serves(1).await;
+}
+
+#[tokio::test]
+#[ignore = "needs a released program in KVORUM_TEST_RELEASED"]
+async fn member_that_joins_during_the_upgrade_rolls_back() {
+    let _turn = turn().await;
+    let dir = TempDir::new().unwrap();
+    let [mut first, mut joiner] = ["a", "b"].map(|name| Member::new(name, dir.path(), &[]));
+    first.start_as(released(&as_etcd(&first, &[&first])));
+    first.wait_for_status().await;
+    first.client().put("key", "v").await.unwrap();
+    first.kill().await;
+    first.start_as(as_etcd(&first, &[&first]));
+    first.wait_for_status().await;
+
+    let add = [
+        "member",
+        "add",
+        "b",
+        "--peer",
+        &joiner.peer,
+        "--endpoints",
+        &first.client,
+    ];
+    eventually("the member is added", PATIENCE, async || {
+        (try_run(&add).await.code == Some(0)).then_some(())
+    })
+    .await;
+    let mut join = as_etcd(&joiner, &[&first, &joiner]);
+    join.arg("--initial-cluster-state=existing");
+    let rolled_back = released(&join);
+    for command in [join, rolled_back] {
+        joiner.start_as(command);
+        joiner.wait_for_status().await;
+        assert!(joiner.client().get("key").await.unwrap().is_some());
+        joiner.kill().await;
+    }
+}
