@@ -1,0 +1,1 @@
+"""Runs the same random runbook on etcd and on `kvorum etcd`: docs/testing/runbooks.md."""
