@@ -305,7 +305,7 @@ async fn a_token_adds_one_member_to_a_cluster_with_users() {
 }
 
 #[tokio::test]
-async fn update_of_an_initial_member_that_never_started_says_so() {
+async fn initial_member_that_never_started_can_be_moved() {
     let (_turn, dir) = (
         turn().await,
         tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap(),
@@ -323,22 +323,8 @@ async fn update_of_an_initial_member_that_never_started_says_so() {
         member.wait_for_status().await;
     }
     members[0].client().put("key", "value").await.unwrap();
-    let update = [
-        "member",
-        "update",
-        "n3",
-        "--peer",
-        &members[2].peer,
-        "--timeout=2s",
-        "--endpoints",
-        &members[0].client,
-    ];
-    let is_explained = async || {
-        try_run(&update)
-            .await
-            .stderr
-            .contains("not started yet")
-            .then_some(())
-    };
-    eventually("the refusal names its cause", PATIENCE, is_explained).await;
+    let address = format!("127.0.0.1:{}", free_port());
+    let endpoints = format!("--endpoints={}", members[0].client);
+    run(&["member", "update", "n3", "--peer", &address, &endpoints]).await;
+    assert!(run(&["member", "list", &endpoints]).await.contains(&address));
 }
