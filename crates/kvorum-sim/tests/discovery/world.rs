@@ -341,10 +341,11 @@ impl World {
         if self.looks_again(at) {
             return;
         }
+        let has_backup = self.backup().is_some();
         let step = self.choose(at, &answers);
         let lobby = self.pods[at].lobby.as_mut().unwrap();
         match (step, lobby.holding) {
-            (Step::Take(start::Origin::Initial), _) if self.backup().is_some() => {
+            (Step::Take(start::Origin::Initial), _) if has_backup => {
                 self.failure = Some(format!("{} bootstraps beside a backup", NAMES[at]));
             }
             (Step::Take(start::Origin::Initial), _) => {
