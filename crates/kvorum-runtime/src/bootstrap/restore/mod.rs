@@ -24,7 +24,7 @@ use std::path::Path;
 
 use kvorum_api::admin::etcd_ids::first_8;
 use kvorum_backup::Point;
-use kvorum_model::{MemberRecord, Revision};
+use kvorum_model::Revision;
 use kvorum_mvcc::LsmStore;
 use kvorum_options::MemberOptions;
 use kvorum_raft::Configuration;
@@ -42,7 +42,7 @@ use self::target::Filled;
 pub use self::tools::{SavedDirectory, SnapshotFormat, SnapshotStatus, inspect, save_directory, save_store};
 use super::site_advice;
 use crate::directory;
-use crate::directory::identity::initial_members_by_id;
+use crate::member::node_options::initial_records;
 
 /// The largest bump of the revision. It leaves room for any number of writes and further restores.
 const BUMP_MAX: u64 = 1 << 60;
@@ -166,15 +166,10 @@ fn restore_with(
         let (mut state, how) = load(stage, state::new_store(options, &stage.join("store"))?)?;
         check_bump(&how)?;
         state.follows = how.follows;
-        let members = initial_members_by_id(options)
-            .into_iter()
-            .map(|(id, member)| MemberRecord {
-                id,
-                peer_addresses: options.initial_member_addresses(&member),
-                name: member.name,
-                ..MemberRecord::default()
-            });
-        let members = members.filter(|_| identity.initial_members.len() > 1).collect();
+        let members = match identity.initial_members.len() {
+            1 => Vec::new(),
+            _ => initial_records(options),
+        };
         let configuration = Configuration::of_voters(identity.initial_members.iter().copied());
         // Raft takes equal indexes for equal data. So members with different data must not belong to one cluster.
         let content = format!(
