@@ -48,7 +48,7 @@ pub(crate) struct OwnHistory {
     state: Reader<LsmStore>,
     /// Until this entry is applied, the state lacks a part of what the member had committed before its start.
     committed_at_start: Index,
-    options: MemberOptions,
+    pub(super) options: MemberOptions,
     yielding: Once,
     /// Held while this member finds out whether forced rivals are copies.
     examining: Arc<tokio::sync::Mutex<()>>,

@@ -9,6 +9,7 @@ use tonic::Status;
 
 use super::PeerNet;
 use super::refusals::refusal;
+use crate::succession::journal::recovery_of;
 
 impl PeerNet {
     /// Checks a `joiner` for which the records have the ID `awaited`, if they have any.
@@ -29,7 +30,8 @@ impl PeerNet {
                 Ok(())
             };
         };
-        if !configuration.is_voter(id) {
+        // A recovery gives out its seats by its own protocol, which must work without a leader.
+        if !configuration.is_voter(id) || self.is_recovered().await {
             return Ok(());
         }
 
@@ -64,6 +66,12 @@ impl PeerNet {
             return Err(refusal(&rejection, status.id));
         }
         Ok(())
+    }
+
+    async fn is_recovered(&self) -> bool {
+        let dir = self.shared.history.options.data_dir.clone();
+        let found = tokio::task::spawn_blocking(move || recovery_of(&dir).is_some());
+        found.await.unwrap_or(false)
     }
 }
 
