@@ -12,7 +12,7 @@
 //! 7. **A copy never harms its original.** People copy disks for staging and drills, with all IDs and addresses on them. A cluster
 //!    that is made from a copy must not stop or demote the running original, nor take over its backup unnoticed.
 //!
-//! A start gathers the [`evidence`], and chooses the [`origin`] of its data without IO. It is [`waiting`] until there is one. Then it
+//! A start gathers the [`evidence`], and [chooses](kvorum_node::start) the origin of its data without IO. It is [`waiting`] until there is one. Then it
 //! starts the member on the resulting directory, and keeps clients away until the member is [ready](readiness).
 
 pub(crate) mod adoption;
@@ -24,7 +24,6 @@ mod initial;
 mod join_failures;
 mod lobby;
 mod names;
-mod origin;
 pub(crate) mod peer_port;
 mod readiness;
 pub mod restore;
@@ -32,8 +31,6 @@ mod self_join;
 mod site_advice;
 mod standby;
 mod waiting;
-
-use std::path::Path;
 
 use kvorum_api::audit::Audit;
 use kvorum_options::MemberOptions;
@@ -43,7 +40,7 @@ pub(crate) use self::context::StartContext;
 use self::discovery::Discovery;
 use self::waiting::Waiting;
 use crate::directory::fence::fence;
-use crate::directory::{is_initialized, others};
+use crate::directory::others;
 use crate::ending::{End, ServeError, StartError};
 use crate::listeners::ClientListener;
 use crate::member::node_options::drawn;
@@ -55,11 +52,6 @@ pub(crate) struct Started {
     pub(crate) member: Member,
     /// Empty if the member has ended or was asked to stop meanwhile.
     pub(crate) clients: Vec<ClientListener>,
-}
-
-/// Like [`is_initialized`], but also true for a directory of etcd, which a member with etcd's flags takes over.
-pub fn has_data(dir: &Path) -> bool {
-    is_initialized(dir) || dir.join("member/snap/db").exists() || dir.join(adoption::BACKUP).exists()
 }
 
 /// Starts a member. Some origins wait for other members without a time limit.
@@ -97,9 +89,9 @@ pub(crate) fn run(
         add_services: Box::new(move |routes| service.add_to(routes)),
     };
     let runtime = context.runtime;
-    let member = Member::start(options, runtime, data.recovered, peers, audit)?;
     // A new member has the directory of its log only now.
     fence(options);
+    let member = Member::start(options, runtime, data.recovered, peers, audit)?;
 
     // What the peers say from now on may still end the member, or send it back to waiting.
     runtime.spawn(participant.watch(member.handle.clone(), context.restart.clone()));

@@ -1,12 +1,8 @@
 //! The data directory of a member.
 //!
-//! ```text
-//! lock        locked while a process uses the directory
-//! identity    the member's ID, name and cluster (see `identity`)
-//! log/        the Raft log and the vote (kvorum-wal)
-//! store/      the state machine's LSM tree (kvorum-mvcc)
-//! set-aside-* earlier data that may be the only copy (see `aside`)
-//! ```
+//! The [`table`] lists its entries, [`places`] has their paths, and [`contents`] reads them into one state. The holder of the
+//! [`Claim`] changes it through four operations: [`create`], [`install`], [set aside](aside) and [`discard`]. Each records its intent
+//! first, and the next holder finishes it after a crash.
 //!
 //! The log and the store can be placed in other directories. The Raft vote is stored twice: in the log and in the file
 //! `vote`. That file is in `log/` by default, and next to `identity` if the log is placed elsewhere.
@@ -14,61 +10,81 @@
 //! Options that start or join a cluster are used only until the log has been created. If the identity says that a log
 //! was created and the log is missing, the member has lost its data and does not start.
 
+pub(crate) mod advice;
 pub(crate) mod aside;
 pub(crate) mod claim;
+pub(crate) mod contents;
+pub(crate) mod create;
 mod damaged_log;
 pub(crate) mod damaged_store;
+mod discard;
 pub(crate) mod duplicate;
+mod error;
 pub(crate) mod fence;
 pub(crate) mod free;
 pub(crate) mod identity;
+pub(crate) mod install;
 pub(crate) mod kubeadm;
 pub(crate) mod log_disk;
 pub(crate) mod log_files;
 pub(crate) mod loss;
+pub(crate) mod member_folder;
 pub(crate) mod moves;
 pub(crate) mod notes;
 pub(crate) mod ownership;
 pub(crate) mod placement;
+pub(crate) mod places;
 pub(crate) mod recovery;
 pub(crate) mod space;
+pub(crate) mod table;
+#[cfg(test)]
+mod tests;
 pub(crate) mod yielded;
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use kvorum_mvcc::{LsmStore, StoreError};
 use kvorum_node::recovery::founding_write;
 use kvorum_options::MemberOptions;
-use kvorum_wal::disk::{LockError, RealDisk, RealLock};
-use kvorum_wal::{Disk, Recovered, Wal, WalError};
+use kvorum_wal::disk::RealDisk;
+use kvorum_wal::{Recovered, Wal, WalError};
 
-use self::claim::{Anchors, Claim};
+use self::advice::{Loss, way_back};
+use self::claim::Claim;
+use self::create::create_log;
 use self::damaged_log::restore_store_only;
 use self::damaged_store::describe;
+pub(crate) use self::error::ChangeError;
 use self::identity::{Identity, IdentityError};
 use self::log_disk::LogDisk;
-use self::placement::{refuse_strange_content, replace_it};
+use self::placement::refuse_strange_content;
+use self::places::{Layout, Part, Places};
 use self::space::Need;
+use self::table::{IDENTITY, LOCK, LOG, STORE};
 use crate::ending::StartError;
 
 /// Whether a directory contains the data of a member. If it does, options that start or join a cluster are ignored.
 pub fn is_initialized(dir: &Path) -> bool {
-    let identity = Identity::load(&RealDisk, dir);
+    let identity = read_identity(dir);
     matches!(identity, Ok(Some(identity)) if identity.started)
 }
 
 /// The UUID of the cluster whose data a directory contains, if it is known and readable. The member may be running.
 pub fn cluster_in(dir: &Path) -> Option<u128> {
-    let identity = Identity::load(&RealDisk, dir).ok()??;
+    let identity = read_identity(dir).ok()??;
     Some(identity.cluster_uuid).filter(|uuid| *uuid != 0)
+}
+
+/// Reads the identity of the member in a data directory, wherever its root is.
+pub(crate) fn read_identity(data_dir: &Path) -> Result<Option<Identity>, IdentityError> {
+    Identity::load(&RealDisk, &Places::at(data_dir).root())
 }
 
 /// An open and locked data directory.
 pub(crate) struct Directory {
     pub(crate) disk: RealDisk,
     pub(crate) log_disk: LogDisk,
-    pub(crate) path: PathBuf,
+    pub(crate) places: Places,
     pub(crate) identity: Identity,
     /// Whether the log was created during this startup.
     begins: bool,
@@ -76,8 +92,8 @@ pub(crate) struct Directory {
     pub(crate) is_log_damaged: bool,
     /// How an operator replaces this member if its log is damaged.
     replacement: String,
-    log_dir: Option<PathBuf>,
-    store_dir: Option<PathBuf>,
+    /// How this member returns to its cluster after any other loss of data.
+    way_back: String,
     pub(crate) claim: Claim,
 }
 
@@ -86,8 +102,7 @@ impl Directory {
     pub(crate) fn open(options: &MemberOptions) -> Result<Directory, StartError> {
         let unusable = |why: String| StartError::directory(options, why);
         let claim = prepare(options)?;
-        let known =
-            Identity::load(&RealDisk, &options.data_dir).map_err(|error| unusable(error.to_string()))?;
+        let known = read_identity(&options.data_dir).map_err(|error| unusable(error.to_string()))?;
         let Some(known) = known else {
             refuse_any_content(options)?;
             return Err(unusable(
@@ -111,13 +126,13 @@ impl Directory {
         Directory {
             disk: RealDisk,
             log_disk: LogDisk::default(),
-            path: options.data_dir.clone(),
-            replacement: damaged_log::replacement(options, &identity.name),
+            places: Places::of(options),
+            replacement: way_back(options, Loss::DamagedLog),
+            way_back: way_back(options, Loss::Data),
             identity,
             begins: false,
             is_log_damaged: false,
-            log_dir: options.log_dir.clone(),
-            store_dir: options.store_dir.clone(),
+
             claim,
         }
     }
@@ -139,7 +154,7 @@ impl Directory {
 
     fn unusable(&self, why: String) -> StartError {
         StartError::Directory {
-            dir: self.path.clone(),
+            dir: self.places.data.clone(),
             why,
         }
     }
@@ -147,7 +162,7 @@ impl Directory {
     /// The error for a missing `log` or `store`, which was expected in `dir`.
     fn gone(&self, part: &str, dir: &Path) -> StartError {
         // A restore writes into the data directory, and `mv` nests a directory in one that exists.
-        let misplaced = [self.path.join(part), dir.join(part)]
+        let misplaced = [self.places.entry(part), dir.join(part)]
             .into_iter()
             .find(|other| other != dir && other.is_dir());
         let after_restore = match misplaced {
@@ -158,7 +173,7 @@ impl Directory {
             _ => String::new(),
         };
         let or_store = if part == "log" {
-            format!(", or run {}", restore_store_only(&self.path))
+            format!(", or run {}", restore_store_only(&self.places.data))
         } else {
             String::new()
         };
@@ -166,14 +181,14 @@ impl Directory {
             "its {part} is gone from {}; mount its disk, or correct --{part}-dir; {after_restore}otherwise this member lost \
              its data: {}; if no other member has the data, restore a backup{or_store}",
             dir.display(),
-            replace_it(&self.identity.name)
+            self.way_back
         ))
     }
 
     /// Refuses to go on with another store, or with none, while the member's own lies in the data directory.
     fn refuse_overlooked_store(&self, recovered: &Recovered) -> Result<(), StartError> {
         let configured = self.store_dir();
-        let usual = self.path.join("store");
+        let usual = self.places.entry(STORE);
         if !usual.join("CURRENT").exists() || usual.canonicalize().ok() == configured.canonicalize().ok() {
             return Ok(());
         }
@@ -215,13 +230,17 @@ impl Directory {
 
     fn open_existing_log(&self) -> Result<(Wal<LogDisk>, Recovered), WalError> {
         let mark = self.identity.log_mark();
-        Wal::open(self.log_disk.clone(), &self.log_dir(), self.log_options(), &mark)
+        Wal::open(
+            self.log_disk.clone(),
+            &self.log_dir(),
+            self.places.log_options(),
+            &mark,
+        )
     }
 
     fn create_log_if_new(&mut self) -> Result<(), StartError> {
         let dir = self.log_dir();
         self.anchor(&dir)?;
-        let mark = self.identity.log_mark();
         let exists = Wal::exists(&self.disk, &dir).map_err(log_error)?;
         if !exists && self.identity.started {
             return Err(self.gone("log", &dir));
@@ -232,10 +251,7 @@ impl Directory {
             } else {
                 founding_write(&self.identity.initial_members)
             };
-            let disk = self.log_disk.clone();
-            let mut wal = Wal::create(disk, &dir, self.log_options(), &mark, &first).map_err(log_error)?;
-            wal.prepare_next().map_err(log_error)?;
-            wal.close().map_err(log_error)?;
+            create_log(self.log_disk.clone(), &self.places, &self.identity, &first).map_err(log_error)?;
             self.begins = true;
             self.anchor(&dir)?;
         }
@@ -262,7 +278,7 @@ impl Directory {
         };
         // The store's files are world-readable and may be outside the data directory, so their directory needs its own
         // access restriction.
-        let made = self.disk.create_dir(&dir).and_then(|()| restrict(&dir));
+        let made = moves::create_dir(&dir).and_then(|()| restrict(&dir));
         made.map_err(|error| StartError::Directory {
             dir: dir.clone(),
             why: format!("{error}; make this user its owner, or choose another --store-dir"),
@@ -297,23 +313,23 @@ impl Directory {
         );
         // The log of a member that is still joining may list only the first member of its cluster.
         if self.identity.initial_members.len() != 1 {
-            why += &format!("; {}", replace_it(&self.identity.name));
+            why += &format!("; {}", self.way_back);
         }
         StartError::Directory { dir, why }
     }
 
     pub(crate) fn log_dir(&self) -> PathBuf {
-        self.log_dir.clone().unwrap_or_else(|| self.path.join("log"))
+        self.places.dir(Part::Log)
     }
 
     pub(crate) fn store_dir(&self) -> PathBuf {
-        self.store_dir.clone().unwrap_or_else(|| self.path.join("store"))
+        self.places.dir(Part::Store)
     }
 
     /// The free space that the log and the store each need to recover from a full disk.
     pub(crate) fn needs(&self, options: &MemberOptions) -> (Need, Need) {
         let log = Need {
-            bytes: self.log_options().segment_bytes,
+            bytes: self.places.log_options().segment_bytes,
             dir: self.log_dir(),
         };
         let store = Need {
@@ -323,63 +339,51 @@ impl Directory {
         (log, store)
     }
 
-    fn log_options(&self) -> kvorum_wal::Options {
-        log_options(self.log_dir.is_some(), &self.path)
-    }
-
     pub(crate) fn store_identity(&self) -> Result<(), StartError> {
         self.check_claim()?;
-        let stored = self.identity.store(&self.disk, &self.path);
-        stored.map_err(|error| identity_error(&self.path, error))
+        let stored = self.identity.store(&self.disk, &self.places.root());
+        stored.map_err(|error| identity_error(&self.places.data, error))
     }
 }
 
 /// Refuses directories that a new member cannot use, because something else is in them.
 pub(crate) fn refuse_any_content(options: &MemberOptions) -> Result<(), StartError> {
-    let mut used = [&options.data_dir]
+    let places = Places::of(options);
+    let root = places.root();
+    let mut used = [&root]
         .into_iter()
+        .filter(|root| **root != places.data)
+        .chain([&places.data])
         .chain(&options.log_dir)
         .chain(&options.store_dir);
     used.try_for_each(|dir| refuse_strange_content(options, dir))
-        .map_err(|why| StartError::directory(options, why))
-}
+        .map_err(|why| StartError::directory(options, why))?;
 
-/// Gives a directory its identity, unless data has arrived there since the member found it empty.
-pub(crate) fn store_first_identity(dir: &Path, claim: &Claim, identity: &Identity) -> Result<(), StartError> {
-    let unusable = |why: String| StartError::Directory {
-        dir: dir.to_owned(),
-        why,
-    };
-    claim
-        .anchors
-        .check()
-        .map_err(|replaced| unusable(replaced.to_string()))?;
-    if is_initialized(dir) {
-        return Err(unusable(
-            "it was replaced by another directory's files while this member waited; start the member again"
-                .to_owned(),
+    // Data that is set aside explains the fence, and keeps a member that may wait from bootstrapping.
+    let is_explained = options.may_wait() && !aside::list(&places.data).is_empty();
+    if fence::path(&places.default_etcd_wal()).exists() && !is_explained {
+        return Err(StartError::directory(
+            options,
+            member_folder::marker_advice(&places.data),
         ));
     }
-    notes::clear(dir)
-        .map_err(|error| unusable(format!("cannot remove the notes about earlier data: {error}")))?;
-    identity
-        .store(&RealDisk, dir)
-        .map_err(|error| identity_error(dir, error))
+    Ok(())
 }
 
-/// Creates the data directory if it is missing, checks its owner, and locks it.
+/// Creates the data directory if it is missing, checks its owner, and [claims](Claim::take) it.
 pub(crate) fn prepare(options: &MemberOptions) -> Result<Claim, StartError> {
-    let (disk, path) = (RealDisk, options.data_dir.clone());
+    let path = options.data_dir.clone();
     let directory_error = |why: String| StartError::Directory {
         dir: path.clone(),
         why,
     };
+    let places = Places::of(options);
     // Reject a directory with another program's files before changing its mode or creating the lock file.
-    let is_known = ["lock", "identity"].iter().any(|own| path.join(own).exists());
-    if !is_known && std::fs::read_dir(&path).is_ok() {
+    let is_known = places.entry(LOCK).exists() || places.has_identity();
+    if !is_known && places.layout == Layout::Top && std::fs::read_dir(&path).is_ok() {
         refuse_strange_content(options, &path).map_err(directory_error)?;
     }
-    disk.create_dir(&path).map_err(|error| match error.kind() {
+    moves::create_dir(&path).map_err(|error| match error.kind() {
         std::io::ErrorKind::PermissionDenied => directory_error(
             "this user may not create it; choose another --data-dir, or change the owner of its \
                          parent"
@@ -398,54 +402,21 @@ pub(crate) fn prepare(options: &MemberOptions) -> Result<Claim, StartError> {
             ))
         })?;
     }
-    for part in ["lock", "identity", "log", "store"] {
-        ownership::check(&path.join(part)).map_err(directory_error)?;
+    if !places.has_identity() {
+        // Without access to `member`, a root below it would be overlooked.
+        ownership::check(&places.entry(table::MEMBER)).map_err(directory_error)?;
+    }
+    for part in [LOCK, IDENTITY, LOG, STORE] {
+        ownership::check(&places.entry(part)).map_err(directory_error)?;
+    }
+    if places.layout == Layout::BelowMember {
+        // A copy may have lost its mode, and other programs may depend on that of the data directory.
+        restrict(&places.root()).map_err(|error| directory_error(error.to_string()))?;
     }
     for elsewhere in [&options.log_dir, &options.store_dir].into_iter().flatten() {
         ownership::check(elsewhere).map_err(directory_error)?;
     }
-    let mut anchors = Anchors::default();
-    for dir in [
-        &path,
-        &placement::log_dir(options),
-        &placement::store_dir(options),
-    ] {
-        anchors
-            .add(dir)
-            .map_err(|error| directory_error(format!("cannot open {}: {error}", dir.display())))?;
-    }
-    let _lock = Arc::new(lock(&path)?);
-    if aside::resume(options)
-        .map_err(|error| directory_error(format!("cannot finish setting earlier data aside: {error}")))?
-    {
-        // The directories of the log and the store have moved.
-        drop(_lock);
-        return prepare(options);
-    }
-    Ok(Claim { anchors, _lock })
-}
-
-/// Keeps other processes away from a data directory.
-pub(crate) fn lock(dir: &Path) -> Result<RealLock, StartError> {
-    let dir = dir.to_owned();
-    RealDisk.lock(&dir.join("lock")).map_err(|error| match error {
-        LockError::Held { pid } => StartError::InUse { dir, pid },
-        LockError::Io(error) => StartError::Directory {
-            dir,
-            why: format!("cannot be locked: {error}; make this user its owner"),
-        },
-    })
-}
-
-/// The log's options. Even an empty log preallocates four segments, so segments are half the default size to save
-/// disk space.
-pub(crate) fn log_options(is_elsewhere: bool, data_dir: &Path) -> kvorum_wal::Options {
-    kvorum_wal::Options {
-        segment_bytes: 32 << 20,
-        // If the log is in another directory, the file `vote` is next to the identity.
-        vote_dir: is_elsewhere.then(|| data_dir.to_owned()),
-        ..kvorum_wal::Options::default()
-    }
+    Claim::take(places)
 }
 
 /// Converts a log error to a startup error. For a full disk, includes how much free space the member needs.
@@ -567,30 +538,4 @@ pub(crate) fn others(options: &MemberOptions) -> Vec<String> {
         .filter(|initial_member| initial_member.name != options.name)
         .flat_map(|initial_member| options.initial_member_addresses(initial_member))
         .collect()
-}
-
-#[cfg(test)]
-#[allow(clippy::unwrap_used)]
-mod tests {
-    use std::os::unix::fs::PermissionsExt;
-
-    use super::*;
-
-    #[test]
-    fn only_access_of_other_users_is_removed() {
-        let dir = tempfile::tempdir().unwrap();
-        let modes = [
-            (0o755, 0o700),
-            (0o777, 0o700),
-            (0o750, 0o750),
-            (0o2770, 0o2770),
-            (0o1777, 0o1777),
-        ];
-        for (mode, expected) in modes {
-            std::fs::set_permissions(dir.path(), std::fs::Permissions::from_mode(mode)).unwrap();
-            restrict(dir.path()).unwrap();
-            let mode = std::fs::metadata(dir.path()).unwrap().permissions().mode();
-            assert_eq!(mode & 0o7777, expected);
-        }
-    }
 }

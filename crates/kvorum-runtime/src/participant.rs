@@ -17,7 +17,6 @@ use kvorum_api::grpc::routes::RoutesBuilder;
 use kvorum_api::grpc::service::Service;
 use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_options::{InitialMember, MemberOptions};
-use kvorum_wal::RealDisk;
 use tokio::sync::Notify;
 use tonic::{Request, Response, Status};
 
@@ -28,6 +27,7 @@ use crate::directory::free::Free;
 use crate::directory::identity::Identity;
 use crate::directory::moves::entries;
 use crate::directory::placement::{log_dir, store_dir};
+use crate::directory::read_identity;
 use crate::peers::dial::Calls;
 use crate::succession::journal::{self, Journal, PROPOSAL, Proposal, VISIT};
 use crate::succession::protocol::{Objection, Standing, Uuid};
@@ -119,7 +119,7 @@ impl Participant {
     }
 
     fn identity(&self) -> io::Result<Option<Identity>> {
-        Identity::load(&RealDisk, &self.options.data_dir).map_err(io::Error::other)
+        read_identity(&self.options.data_dir).map_err(io::Error::other)
     }
 
     fn report(&self) -> io::Result<Report> {
@@ -214,18 +214,16 @@ impl Participant {
         let standing = &own.standing;
         let question = standing.hosted().map_or(Question::Report, |_| Question::Attend);
         let is_plain_start = matches!(own.data, Data::Unread);
-        let mut questions = ask_all(&self.calls, self.peers(own), question, ANSWER_TIMEOUT);
-        let mut peers = Vec::new();
-        while let Some(answer) = questions.join_next().await {
-            let Ok((_, Ok(report))) = answer else { continue };
-            let works = report.standing.has_leader && report.standing.cluster == standing.cluster;
-            peers.extend((report.token == own.token).then_some(report.standing));
-            // A member whose cluster works follows no successor, so its start need not wait for silent peers.
-            if works && is_plain_start {
-                break;
-            }
-        }
-        peers
+        // A member whose cluster works follows no successor, so its start need not wait for silent peers.
+        let works = |peer: &Report| peer.standing.has_leader && peer.standing.cluster == standing.cluster;
+        let answers = ask_all(&self.calls, self.peers(own), question, ANSWER_TIMEOUT)
+            .until(|(_, report)| is_plain_start && report.as_ref().is_ok_and(works))
+            .await;
+        let reports = answers.into_iter().filter_map(|(_, report)| report.ok());
+        reports
+            .filter(|report| report.token == own.token)
+            .map(|report| report.standing)
+            .collect()
     }
 }
 

@@ -227,17 +227,22 @@ impl Links {
     /// The reason for the refusal.
     pub fn receive(&mut self, hello: &Hello) -> Result<Hello, Rejection> {
         self.judge(hello)?;
-        if hello.member == 0 {
-            let id = self.acquaintance.awaited(hello)?;
-            let mut answer = self.hello(id);
-            answer.others.insert(id, self.acquaintance.recorded_addresses(id));
-            return Ok(answer);
-        }
-        if hello.boot != 0 {
+        if hello.member != 0 && hello.boot != 0 {
             self.take_for(hello, hello.addresses.clone());
             self.meet(hello);
         }
-        Ok(self.hello(hello.member))
+        let mut answer = self.hello(hello.member);
+        if hello.feature_level == 0 {
+            // The caller may be about to create its directory, which an older version must be able to read after a rollback.
+            answer.feature_level = self.acquaintance.cluster_level();
+        }
+        if hello.member == 0 {
+            answer.to = self.acquaintance.awaited(hello)?;
+            answer
+                .others
+                .insert(answer.to, self.acquaintance.recorded_addresses(answer.to));
+        }
+        Ok(answer)
     }
 
     /// Checks the Hello of a request.
@@ -306,6 +311,11 @@ impl Links {
     /// Whether a peer answers and refuses this member. Then the cluster is not lost.
     pub fn is_refused(&self) -> bool {
         self.outages.has_refusal()
+    }
+
+    /// Whether a member has published its record, or has been connected to this process.
+    pub fn has_run(&self, id: MemberId) -> bool {
+        self.acquaintance.has_run(id)
     }
 
     /// Whether the cluster's records contain this member.

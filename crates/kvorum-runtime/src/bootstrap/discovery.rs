@@ -10,14 +10,13 @@ use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_node::NodeStatus;
 use kvorum_node::discovery::{Standing, Step, Wanted, next};
 use kvorum_node::history::{History, Witness};
+use kvorum_node::start::Invitation;
 use kvorum_options::MemberOptions;
 use kvorum_options::formation::Roster;
 use kvorum_options::pace::Pace;
 use kvorum_proto::current::{AdmitRequest, AdmitResponse, SurveyRequest, SurveyResponse};
-use tokio::task::JoinSet;
 use tonic::{Request, Response, Status};
 
-use super::evidence::Invitation;
 use super::peer_port::{ANSWER_TIMEOUT, ask_once};
 use super::waiting::volume;
 use crate::clock;
@@ -27,6 +26,7 @@ use crate::peers::dial::{Calls, unary};
 use crate::peers::discovery::ADMISSION_TIMEOUT;
 use crate::peers::discovery::message::{decode, number};
 use crate::peers::history::exchange;
+use crate::peers::questions::ask_all;
 
 /// The pause between two surveys of a running member without a leader.
 const RUNNING_PAUSE: Duration = Duration::from_secs(2);
@@ -98,17 +98,17 @@ impl Discovery {
     /// Asks all others at once. The result has the standings by ordinal, with `own` in its place.
     pub(super) async fn survey(&mut self, request: SurveyRequest, own: Standing) -> Vec<Option<Standing>> {
         self.include(own.wanted.len());
-        let mut questions = JoinSet::new();
-        for ordinal in (0..self.failures.len()).filter(|ordinal| *ordinal != self.roster.own) {
+        let others = (0..self.failures.len()).filter(|ordinal| *ordinal != self.roster.own);
+        let questions = ask_all(others, |ordinal| {
             let (calls, peer) = (self.calls.clone(), self.roster.members[ordinal].clone());
-            questions.spawn(async move {
+            async move {
                 let answer = standing_of(&calls, &peer.name, &peer.address.to_string(), request).await;
                 (ordinal, answer)
-            });
-        }
+            }
+        });
         let mut answers = vec![None; self.failures.len()];
         answers[self.roster.own] = Some(own);
-        for (ordinal, answer) in questions.join_all().await {
+        for (ordinal, answer) in questions.all().await {
             match answer {
                 Ok(standing) => {
                     self.include(standing.wanted.len());
@@ -128,12 +128,7 @@ impl Discovery {
 
     /// The history that the leader has applied; an empty one if it does not tell.
     pub(super) async fn history(&self, leader: usize, uuid: u128) -> History {
-        // An empty history differs from no other.
-        let mut own = Witness::default();
-        own.history.uuid = uuid;
-        let question = |channel| exchange(channel, own);
-        let answer = ask_once(&self.calls, &self.address(leader), ANSWER_TIMEOUT, question).await;
-        answer.unwrap_or_default().history
+        history_at(&self.calls, &self.address(leader), uuid).await
     }
 
     /// Asks the leader to admit this member with a new data directory.
@@ -157,6 +152,7 @@ impl Discovery {
             member: answer.get_ref().member_id,
             token_hash: number(&answer.get_ref().token_hash),
             cluster_uuid: uuid,
+            feature_level: 0,
             is_for_own_address: true,
         })
     }
@@ -187,6 +183,15 @@ impl Discovery {
             }
         }
     }
+}
+
+/// The history that the member at `address` has applied; an empty one if it does not tell.
+pub(super) async fn history_at(calls: &Calls, address: &str, uuid: u128) -> History {
+    // An empty history differs from no other.
+    let mut own = Witness::default();
+    own.history.uuid = uuid;
+    let answer = ask_once(calls, address, ANSWER_TIMEOUT, |channel| exchange(channel, own)).await;
+    answer.unwrap_or_default().history
 }
 
 /// Asks the member `name` for its standing.

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use kvorum_mvcc::FEATURE_LEVEL;
 use kvorum_node::peers::BootstrapRefusals;
 use kvorum_options::MemberOptions;
 
@@ -11,6 +12,7 @@ use crate::directory::identity::{Identity, configured_member_id, configured_toke
 use crate::directory::others;
 use crate::ending::StartError;
 use crate::peers::handshake::own_hello;
+use crate::peers::questions::ask_all;
 use crate::peers::refusals::{Ground, forbids};
 
 /// What an initial member tells its callers before it begins.
@@ -81,7 +83,6 @@ pub(super) fn restore_logged(
     source: Source<'_>,
     how: &RestoreOptions,
 ) -> Result<RestoreReport, restore::Error> {
-    restore::discard_partial(&options.data_dir);
     let mut logged_at = Instant::now();
     let report = restore::restore_from(options, source, how, &mut |step, bytes, total| {
         if logged_at.elapsed() >= REPORT_INTERVAL {
@@ -95,33 +96,37 @@ pub(super) fn restore_logged(
 
 /// Detects data loss when an initial member starts with an empty directory. Asks the other initial members whether this
 /// member has run before, and fails if so. This is for members that start as etcd or a replaced system does, and so may not wait.
+///
+/// Returns the feature level of the cluster, which may already run without this member.
 pub(super) fn ask_peers(
     options: &MemberOptions,
     identity: &Identity,
     context: &mut StartContext<'_>,
-) -> Result<(), StartError> {
+) -> Result<u32, StartError> {
     let peers = others(options);
     if peers.is_empty() {
-        return Ok(());
+        return Ok(FEATURE_LEVEL);
     }
     // Members that start at once ask each other. This one has no log yet, so it has no objection that they must wait for.
     context.answer_peers(ASKING)?;
 
-    let runtime = context.runtime;
     let hello = own_hello(identity, 0, &kvorum_model::MemberRecord::default());
-    let asked = peers.into_iter().map(|address| {
-        let (calls, hello) = (context.calls.clone(), hello.clone());
-        runtime.spawn(async move { (calls.ask(&address, hello).await, address) })
-    });
+    let ask = |address: String| {
+        let calls = context.calls.clone();
+        let hello = hello.clone();
+        async move { (calls.ask(&address, hello).await, address) }
+    };
+    let answers = context.unless_stopped(async { ask_all(peers, ask).all().await })?;
     let mut beginning = BootstrapRefusals::new(identity.initial_members.len());
-    for answer in asked.collect::<Vec<_>>() {
-        let Ok((answer, address)) = runtime.block_on(answer) else {
-            continue;
-        };
+    let mut level = None;
+    for (answer, address) in answers {
         match answer {
-            Ok(_) => {}
+            Ok(peer) => level = level.max(Some(peer.feature_level)),
             Err(status) if forbids(&mut beginning, &status, &address, identity.member) => {
                 let advice = match Ground::against(identity.member, &status) == Ground::OtherFounders {
+                    true if options.etcd.identity.is_some() => {
+                        "; if this member was added to a running cluster, set --initial-cluster-state=existing"
+                    }
                     true => "; if this member was added to a running cluster, start it with --join",
                     false => "",
                 };
@@ -134,5 +139,5 @@ pub(super) fn ask_peers(
             ),
         }
     }
-    Ok(())
+    Ok(level.unwrap_or(FEATURE_LEVEL))
 }

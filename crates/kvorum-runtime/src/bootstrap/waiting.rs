@@ -1,4 +1,4 @@
-//! The waiting state, through which every start passes. It carries out what [`origin`] decides, until the member has
+//! The waiting state, through which every start passes. It carries out what [`start::choose`] decides, until the member has
 //! data with which it can start.
 //!
 //! Each round reads the directory, asks the questions that the decision has, and then acts or waits. A disk may be mounted during the
@@ -16,21 +16,22 @@ use std::time::{Duration, Instant};
 use kvorum_node::discovery::Holding;
 use kvorum_node::discovery::Obstacle::{AllLost, NoPermission, OtherCluster};
 use kvorum_node::history::History;
+use kvorum_node::start::{
+    self, Backup, Caller, Calling, Evidence, Invitation, Obstacle, OnDisk, Origin, Peer, Step, Wish,
+};
 use kvorum_options::MemberOptions;
-use kvorum_wal::RealDisk;
 
 use self::inquiry::Inquiry;
 use self::volume::Volume;
 use super::context::StartContext;
 use super::discovery::Discovery;
-use super::evidence::{Backup, Caller, Calling, Evidence, Invitation, OnDisk, Peer, Wish};
-use super::origin::{self, Obstacle, Origin, Step};
-use super::{adoption, initial, names, self_join, standby};
+use super::{adoption, evidence, initial, names, self_join, standby};
+use crate::directory::contents::Contents;
 use crate::directory::fence::fence;
-use crate::directory::identity::Identity;
 use crate::directory::notes::REPLACES;
 use crate::directory::placement::refuse_nested_cluster;
-use crate::directory::{Directory, aside, incarnation};
+use crate::directory::places::Places;
+use crate::directory::{Directory, incarnation};
 use crate::ending::StartError;
 use crate::member::Recovered;
 use crate::participant::{Participant, Settled};
@@ -92,7 +93,7 @@ impl<'a, 'c> Waiting<'a, 'c> {
         Ok(Waiting {
             context,
             participant,
-            evidence: Evidence::of(options, discovery.as_ref().map(|discovery| discovery.roster.own)),
+            evidence: evidence::of_options(options, discovery.as_ref().map(|discovery| discovery.roster.own)),
             discovery,
             inquiry: None,
             witnesses: Vec::new(),
@@ -109,7 +110,13 @@ impl<'a, 'c> Waiting<'a, 'c> {
     pub(super) fn run(mut self, options: &mut MemberOptions) -> Result<Obtained, StartError> {
         let mut damage = None;
         loop {
-            let is_adopted = is_of_etcd(options);
+            // A migration takes its own locks, and one that is refused must leave etcd's directory as it was.
+            self.evidence.on_disk = if Contents::read(options).is_ok_and(|contents| contents.is_of_etcd) {
+                OnDisk::Etcd
+            } else {
+                OnDisk::Unlocked
+            };
+            let is_adopted = start::choose(&self.evidence) == Step::Adopt;
             if is_adopted {
                 adoption::run(options, self.context)?;
             } else if !self.obtain_identity(options, damage.take())? {
@@ -120,7 +127,10 @@ impl<'a, 'c> Waiting<'a, 'c> {
             if directory.identity.started {
                 // Also if this start fails: the operator may try etcd next.
                 fence(options);
-            } else if !directory.identity.initial_members.is_empty() && !options.may_wait() {
+            } else if self.evidence.on_disk == OnDisk::Identity
+                && !directory.identity.initial_members.is_empty()
+            {
+                // The first start was interrupted, and the cluster may have changed since.
                 initial::ask_peers(options, &directory.identity, self.context)?;
             }
             match Recovered::open(options, directory) {
@@ -147,7 +157,7 @@ impl<'a, 'c> Waiting<'a, 'c> {
         options: &mut MemberOptions,
         damage: Option<String>,
     ) -> Result<bool, StartError> {
-        if self.evidence.wish == Wish::Found && !options.data_dir.join("identity").exists() {
+        if self.evidence.wish == Wish::Found && !Places::of(options).has_identity() {
             // Opening would create the directory, which must not appear inside that of another member.
             refuse_nested_cluster(&options.data_dir).map_err(|why| StartError::directory(options, why))?;
         }
@@ -196,8 +206,9 @@ impl<'a, 'c> Waiting<'a, 'c> {
             Settled::Wait(why) => return self.wait(&why, volume),
         };
         loop {
-            match origin::choose(&self.evidence) {
+            match start::choose(&self.evidence) {
                 _ if volume.has_changed() => return Ok(Round::Disturbed),
+                Step::Adopt | Step::Lock => return Ok(Round::Reopen),
                 Step::Ask(question) => self.ask(question, volume)?,
                 Step::LearnNames => {
                     options.initial_cluster = names::learn(options, self.context)?;
@@ -208,7 +219,7 @@ impl<'a, 'c> Waiting<'a, 'c> {
                 Step::Retire => return volume.note_removal().map(|()| Round::Repeat),
                 Step::Take(origin) => return self.take(origin, volume),
                 Step::Wait(obstacle) => return self.wait_out(&obstacle, volume),
-                Step::Refuse(refusal) => return Err(advice::refused(options, refusal)),
+                Step::Refuse(refusal) => return Err(advice::refused(volume, refusal)),
             }
         }
     }
@@ -218,8 +229,11 @@ impl<'a, 'c> Waiting<'a, 'c> {
         let evidence = &mut self.evidence;
         let lobby = &self.context.lobby;
         evidence.on_disk = volume.on_disk(evidence.wish);
-        evidence.lacks_names &= !matches!(evidence.on_disk, OnDisk::Member(1..) | OnDisk::Damaged(_));
-        evidence.has_set_aside = !aside::list(volume.dir()).is_empty();
+        evidence.lacks_names &= !matches!(
+            evidence.on_disk,
+            OnDisk::Member(1..) | OnDisk::Barred(_) | OnDisk::Damaged(_)
+        );
+        evidence.has_set_aside = volume.contents().is_some_and(|contents| contents.has_set_aside);
         evidence.is_forced = lobby.is_forced();
         evidence.peers = None;
         evidence.standings = None;
@@ -230,7 +244,7 @@ impl<'a, 'c> Waiting<'a, 'c> {
 
         let holding = match evidence.on_disk {
             _ if self.discovery.is_some() => volume.holding()?,
-            OnDisk::Member(uuid) => Holding::Data(uuid),
+            OnDisk::Member(uuid) | OnDisk::Barred(uuid) => Holding::Data(uuid),
             OnDisk::Damaged(uuid) => Holding::Obsolete(uuid),
             _ => Holding::Nothing,
         };
@@ -256,19 +270,12 @@ impl<'a, 'c> Waiting<'a, 'c> {
     fn take(&mut self, origin: Origin, volume: &mut Volume) -> Result<Round, StartError> {
         match origin {
             Origin::Own => {}
-            Origin::Initial => {
-                if self.context.lobby.is_open() {
-                    self.context.lobby.wait_for("this member bootstraps the cluster");
-                }
-                volume.found(self.incarnation)?;
-            }
+            Origin::Initial => return self.bootstrap(volume),
             Origin::Standby => {
                 volume.vacate()?;
                 standby::copy_source(&volume.options, self.context)?;
             }
-            Origin::Announced(invitation) => {
-                volume.join(invitation, self.incarnation, &History::default())?
-            }
+            Origin::Announced(invitation) => return self.accept(invitation, volume),
             Origin::Admission(caller) => match (self.seek_admission(caller.as_ref(), volume), caller) {
                 (Err(StartError::Refused(why)), Some(caller)) if self.evidence.may_wait => {
                     self.evidence.calling = Calling::Refusing(caller, why);
@@ -278,6 +285,46 @@ impl<'a, 'c> Waiting<'a, 'c> {
             },
             Origin::Discovered { leader, uuid } => return self.join_leader(leader, uuid, volume),
         }
+        Ok(Round::Done)
+    }
+
+    fn bootstrap(&mut self, volume: &mut Volume) -> Result<Round, StartError> {
+        if self.context.lobby.is_open() {
+            self.context.lobby.wait_for("this member bootstraps the cluster");
+        }
+        let options = &volume.options;
+        let feature_level = if self.evidence.may_wait || options.formation.has_initial_data() {
+            kvorum_mvcc::FEATURE_LEVEL
+        } else {
+            initial::ask_peers(
+                options,
+                &initial::identity(options, self.incarnation),
+                self.context,
+            )?
+        };
+        if volume.has_changed() {
+            return Ok(Round::Disturbed);
+        }
+        volume.found(self.incarnation, feature_level)?;
+        Ok(Round::Done)
+    }
+
+    /// Joins in the place that an operator has made. Earlier data is set aside. Repeated repairs must not fill the disk, so a
+    /// further copy is kept only if the cluster may lack some of it.
+    fn accept(&self, invitation: Invitation, volume: &mut Volume) -> Result<Round, StartError> {
+        let is_further_copy = self.evidence.has_set_aside && self.evidence.on_disk.cluster().is_some();
+        let mut peers = self.evidence.peers.iter().flatten();
+        let inviter = peers.find(|peer| peer.firm_invitation() == Some(invitation));
+        let history = match (&self.inquiry, inviter) {
+            (Some(inquiry), Some(peer)) if is_further_copy => self
+                .context
+                .unless_stopped(inquiry.history(&peer.name, invitation.cluster_uuid))?,
+            _ => History::default(),
+        };
+        if volume.has_changed() {
+            return Ok(Round::Disturbed);
+        }
+        volume.join(invitation, self.incarnation, &history)?;
         Ok(Round::Done)
     }
 
@@ -371,12 +418,4 @@ impl<'a, 'c> Waiting<'a, 'c> {
             }
         }
     }
-}
-
-/// Whether the directory has the files of etcd, or a takeover that has not got the state of its cluster yet.
-fn is_of_etcd(options: &MemberOptions) -> bool {
-    // A member stores the UUID when it has the state of its cluster.
-    let identity = Identity::load(&RealDisk, &options.data_dir);
-    let lacks_state = matches!(identity, Ok(None | Some(Identity { cluster_uuid: 0, .. })));
-    adoption::has_files_of_etcd(options) || (lacks_state && adoption::outcome(options).is_some())
 }

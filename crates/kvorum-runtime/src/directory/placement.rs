@@ -10,38 +10,22 @@ use kvorum_node::shell::word;
 use kvorum_options::MemberOptions;
 use kvorum_wal::{RealDisk, Wal};
 
+use super::advice::{Loss, way_back};
 use super::aside::{self, is_aside};
+use super::moves::{entries, is_left_out};
+use super::places::{Part, Places};
+pub(crate) use super::table::RECOVERY;
+use super::table::{self, IDENTITY, LOCK, MEMBER, RESTORING, ROOT, Worth};
 
-/// The entries of a data directory that hold a member's data, besides `identity`.
-const DATA: [&str; 3] = ["log", "store", "vote"];
-/// The directory with the files of `kvorum recover`.
-pub(crate) const RECOVERY: &str = "recovery";
 /// The beginning of the name of a directory in which that command builds new data.
 pub(crate) const STAGE: &str = ".recovering-";
-/// The entries that a member may create before its log.
-const PRELIMINARY: [&str; 3] = ["lock", "identity", "identity.tmp"];
-
-/// The advice for a member that has lost its data, and so cannot tell whether it has peers.
-pub(crate) fn replace_it(name: &str) -> String {
-    format!(
-        "if its cluster has other members, run `kvorum member replace {}`, then start this member with an empty directory \
-         and --join; keep the old files until it serves",
-        word(name)
-    )
-}
 
 pub(crate) fn log_dir(options: &MemberOptions) -> PathBuf {
-    options
-        .log_dir
-        .clone()
-        .unwrap_or_else(|| options.data_dir.join("log"))
+    Places::of(options).dir(Part::Log)
 }
 
 pub(crate) fn store_dir(options: &MemberOptions) -> PathBuf {
-    options
-        .store_dir
-        .clone()
-        .unwrap_or_else(|| options.data_dir.join("store"))
+    Places::of(options).dir(Part::Store)
 }
 
 /// The command that starts a new cluster from this data directory, quoted for a shell.
@@ -57,12 +41,14 @@ pub(crate) fn rescue_command(data_dir: &Path) -> String {
 /// Whether the directory is the data directory of a member, even of one whose identity is damaged.
 fn is_member(dir: &Path) -> bool {
     const BEGINNING: &[u8; 16] = b"kvorum-identity ";
-    let (identity, mut found) = (dir.join("identity"), [0; 16]);
+    let places = Places::at(dir);
+    let identity = places.entry(IDENTITY);
+    let mut found = [0; 16];
     // Opening a named pipe would block.
     identity.is_file()
         && match std::fs::File::open(identity).and_then(|mut file| file.read_exact(&mut found)) {
             Ok(()) if found == *BEGINNING => true,
-            _ => dir.join("lock").exists() && dir.join("store").exists(),
+            _ => places.entry(LOCK).exists() && places.dir(Part::Store).exists(),
         }
 }
 
@@ -84,12 +70,12 @@ fn is_configured(options: &MemberOptions, entry: &Path) -> bool {
     parts.any(|part| part.starts_with(entry))
 }
 
-/// A member's directory directly below `dir` that is not set aside.
+/// A member's directory directly below `dir` that is not kept data.
 pub(crate) fn member_below(dir: &Path) -> Option<PathBuf> {
     let entries = std::fs::read_dir(dir).ok()?.flatten();
     entries
         .map(|entry| entry.path())
-        .find(|entry| !is_aside(entry) && is_member(entry))
+        .find(|entry| !is_kept(entry) && is_member(entry))
 }
 
 /// Whether a member has set its data aside in `dir`, which is therefore the right directory. That member must come back, whatever a
@@ -118,29 +104,38 @@ pub(crate) fn refuse_nested_cluster(dir: &Path) -> Result<(), String> {
     ))
 }
 
-/// The directory that a restore fills inside an existing data directory.
+/// The directory that a restore fills.
 pub(crate) fn restoring_inside(dir: &Path) -> PathBuf {
-    dir.join(".restoring")
+    dir.join(RESTORING)
 }
 
-/// The directory that a restore fills if the data directory does not exist yet.
+/// The directory that a restore of version 0.6 fills if the data directory does not exist yet.
 pub(crate) fn restoring_beside(dir: &Path) -> PathBuf {
     let mut name = dir.file_name().unwrap_or_default().to_owned();
-    name.push(".restoring");
+    name.push(RESTORING);
     dir.with_file_name(name)
 }
 
 /// Refuses to start an empty cluster where the operator expects restored keys and users.
 pub(crate) fn refuse_unfinished_restore(dir: &Path) -> Result<(), String> {
-    let candidates = [restoring_inside(dir), restoring_beside(dir)];
-    match candidates.iter().find(|partial| partial.exists()) {
-        None => Ok(()),
-        Some(partial) => Err(format!(
-            "a restore into it has not finished, so a new and empty cluster is not started here; if that restore no longer \
-             runs, remove {} and restore again",
-            partial.display()
-        )),
-    }
+    let inside = restoring_inside(dir);
+    let beside = restoring_beside(dir);
+    let cure = if inside.exists() {
+        format!(
+            "restore again, or remove {} to start without data",
+            inside.display()
+        )
+    } else if beside.exists() {
+        format!(
+            "if that restore no longer runs, remove {} and restore again",
+            beside.display()
+        )
+    } else {
+        return Ok(());
+    };
+    Err(format!(
+        "a restore into it has not finished, so a new and empty cluster is not started here; {cure}"
+    ))
 }
 
 /// Chooses between `options.data_dir` and its subdirectory `former`, in which an earlier installation kept the data.
@@ -156,7 +151,8 @@ pub fn find_data_dir(options: &MemberOptions, former: &Path) -> Result<PathBuf, 
         !found.is_err_and(|error| matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory))
     };
     let holds_data = |dir: &Path| {
-        let mut entries = DATA.iter().chain(&["identity"]).map(|name| dir.join(name));
+        let places = Places::at(dir);
+        let mut entries = table::data().map(|name| places.entry(name));
         entries.any(|entry| exists(&entry) && !holds_nothing(&entry) && !is_configured(options, &entry))
     };
     if std::fs::read_dir(dir).is_err() {
@@ -181,16 +177,14 @@ fn other_entries(options: &MemberOptions, dir: &Path) -> std::io::Result<Vec<Pat
     let entries = std::fs::read_dir(dir)?.map(|entry| Ok(entry?.path()));
     let mut entries = entries.collect::<std::io::Result<Vec<PathBuf>>>()?;
     entries.retain(|entry| {
-        !PRELIMINARY.iter().any(|own| entry.ends_with(own))
-            && !is_configured(options, entry)
-            && !holds_nothing(entry)
+        !entry.ends_with(IDENTITY) && !is_configured(options, entry) && !holds_nothing(entry)
     });
     Ok(entries)
 }
 
 /// Whether the data directory also holds files of other programs, which may depend on its mode.
 pub(crate) fn is_used_by_others(options: &MemberOptions) -> bool {
-    let is_other = |entry: &PathBuf| !DATA.iter().any(|own| entry.ends_with(own));
+    let is_other = |entry: &PathBuf| table::worth(entry) != Some(Worth::Data);
     options.etcd.identity.is_some()
         && other_entries(options, &options.data_dir).is_ok_and(|entries| entries.iter().any(is_other))
 }
@@ -213,12 +207,12 @@ pub(crate) fn refuse_strange_content(options: &MemberOptions, dir: &Path) -> Res
         // With --log-dir or --store-dir, the data directory alone may be missing.
         let is_part = dir != options.data_dir
             && (dir.join("CURRENT").is_file() || Wal::exists(&RealDisk, dir).unwrap_or(false));
-        if is_part || DATA.iter().any(|own| entry.ends_with(own)) {
+        if is_part || table::data().any(|own| entry.ends_with(own)) {
             return Err(format!(
                 "{place} holds `{name}`, but the file `identity` is missing from {}, so the owner of the data is unknown; \
                  mount its disk, restore that file, or {}",
-                options.data_dir.display(),
-                replace_it(&options.name)
+                Places::of(options).root().display(),
+                way_back(options, Loss::Identity)
             ));
         }
         let is_of_etcd = match entry.is_dir() {
@@ -232,7 +226,7 @@ pub(crate) fn refuse_strange_content(options: &MemberOptions, dir: &Path) -> Res
             ));
         }
         // The other checks only guard against a wrong --data-dir.
-        if had_member {
+        if had_member || (options.etcd.identity.is_some() && is_kept(&entry)) {
             continue;
         }
         if is_member(&entry) {
@@ -252,33 +246,50 @@ pub(crate) fn refuse_strange_content(options: &MemberOptions, dir: &Path) -> Res
     Ok(())
 }
 
+/// Whether `dir` holds at most kept data.
+pub(crate) fn has_room_for_restore(dir: &Path) -> bool {
+    entries(dir).is_ok_and(|all| all.iter().all(|entry| is_kept(entry) || holds_nothing(entry)))
+}
+
+/// Whether the entry is earlier data, which a migration, a forced start or a replacement has kept.
+pub(super) fn is_kept(entry: &Path) -> bool {
+    table::worth(entry) == Some(Worth::Kept)
+}
+
 /// Whether a directory entry holds no data: hidden entries, sockets, empty directories such as mount points, the file
-/// system's `lost+found`, and `fixtures`, which has the certificates of `--auto-tls`. Data that is set aside, and a
-/// note about it, are in nobody's way.
+/// system's `lost+found`, and what the [table] lists as such. Data that is set aside is in nobody's way.
 pub(crate) fn holds_nothing(entry: &Path) -> bool {
     let name = entry.file_name().unwrap_or_default();
     if is_aside(entry)
-        || name == super::yielded::FILE
-        || (name == RECOVERY && !is_member(entry))
+        || (table::worth(entry) == Some(Worth::Nothing) && !is_member(entry))
         || name == "lost+found"
-        // Space that the log has reserved for its next vote.
-        || name == "vote.tmp"
-        || name == "fixtures"
         || name.as_encoded_bytes().starts_with(b".")
     {
         return true;
     }
     match std::fs::symlink_metadata(entry) {
         Ok(_) if super::fence::is_only_fence(entry) => true,
+        Ok(_) if name == MEMBER && entry.is_dir() => is_unused_member_folder(entry),
         Ok(found) if found.is_dir() => {
-            let is_inert =
-                |inner: PathBuf| is_aside(&inner) || is_stage(&inner) || inner.ends_with("lost+found");
+            let is_inert = |inner: PathBuf| is_left_out(&inner) || inner.ends_with(LOCK);
             std::fs::read_dir(entry)
                 .is_ok_and(|mut entries| entries.all(|inner| inner.is_ok_and(|inner| is_inert(inner.path()))))
         }
         Ok(found) => found.file_type().is_socket(),
         Err(_) => false,
     }
+}
+
+/// Whether `member` has at most a fence, and a root without data.
+fn is_unused_member_folder(member: &Path) -> bool {
+    let is_unused = |entry: &PathBuf| {
+        if entry.ends_with(ROOT) {
+            entries(entry).is_ok_and(|all| all.iter().all(|inner| holds_nothing(inner)))
+        } else {
+            super::fence::is_only_fence(entry) || is_left_out(entry)
+        }
+    };
+    entries(member).is_ok_and(|all| all.iter().all(is_unused))
 }
 
 #[cfg(test)]
@@ -336,7 +347,6 @@ mod tests {
         };
         let aside = "set-aside-1/identity";
         for leftover in [
-            "source-position",
             "before-force-7/identity",
             "etcd-backup/member/snap/db",
             "notes.txt",

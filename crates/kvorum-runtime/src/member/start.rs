@@ -41,13 +41,13 @@ use crate::clock;
 use crate::directory::identity::initial_member_names;
 use crate::directory::log_disk::LogDisk;
 use crate::directory::loss::LossWatch;
-use crate::directory::{Directory, duplicate, kubeadm, yielded};
+use crate::directory::{Directory, kubeadm};
 use crate::ending::End;
 use crate::ending::ServeError;
 use crate::ending::StartError;
 use crate::inbox::{InputSender, Notice, NoticeSender};
 use crate::listeners::expiry;
-use crate::member::node_options::{machine_options, own_record, random, store_options};
+use crate::member::node_options::{initial_records, machine_options, own_record, random, store_options};
 use crate::member::roster::{cluster_watcher, initial_members, warn_if_apart};
 use crate::member::shutdown::Ending;
 use crate::peers::dial::{Calls, PINGS};
@@ -86,6 +86,7 @@ impl Member {
         let (wiring, watch_driver) = Wiring::new(options, &recovered, runtime.handle(), audit);
         let standby = standby::open(options, &wiring.handle)?;
         let node = &mut recovered.replica.node;
+        node.expect_initial_members(initial_records(options));
         node.prefer_leaders(
             options.formation.preferred_leaders.clone(),
             options.formation.last_resort_leaders.clone(),
@@ -133,11 +134,6 @@ impl From<StartError> for OpenFailure {
 
 impl Recovered {
     pub(crate) fn open(options: &MemberOptions, mut directory: Directory) -> Result<Recovered, OpenFailure> {
-        let Directory { path, identity, .. } = &directory;
-        if let Some(why) = yielded::objection(path, identity).or_else(|| duplicate::objection(path, identity))
-        {
-            return Err(StartError::directory(options, why).into());
-        }
         let (identity, boot) = (directory.identity.clone(), random()? as u64);
         let mut record = own_record(options, &identity);
         let (mut replica, damage) =
@@ -330,11 +326,7 @@ impl Network {
             initial_members(options, identity),
         );
         let cluster = recovered.replica.node.cluster_with_leaving();
-        let history = OwnHistory::new(
-            apply.machine().reader(),
-            handle.status().commit,
-            directory.path.clone(),
-        );
+        let history = OwnHistory::new(apply.machine().reader(), handle.status().commit, options.clone());
         let context = runtime.enter();
         let net = PeerNet::new(
             peers.calls,

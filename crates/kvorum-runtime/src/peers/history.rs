@@ -7,7 +7,6 @@ mod copies;
 mod message;
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, Once};
 use std::time::{Duration, Instant};
 
@@ -17,9 +16,9 @@ use kvorum_mvcc::{LsmStore, Reader};
 use kvorum_node::NodeStatus;
 use kvorum_node::history::{Difference, History, Membership, Rival, Rivals, Witness};
 use kvorum_node::shell::word;
+use kvorum_options::MemberOptions;
 use kvorum_proto::current::HistoryWitness;
 use kvorum_raft::{Configuration, Index, MEMBERS_MAX, MemberId};
-use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
@@ -29,6 +28,7 @@ use crate::clock;
 use crate::directory::{duplicate, yielded};
 use crate::ending::End;
 use crate::peers::dial::{ROUND_TRIP_TIMEOUT, explained, reply_within, unary};
+use crate::peers::questions::ask_all;
 use crate::peers::refusals::Ground;
 use crate::peers::{PeerNet, Shared};
 
@@ -48,7 +48,7 @@ pub(crate) struct OwnHistory {
     state: Reader<LsmStore>,
     /// Until this entry is applied, the state lacks a part of what the member had committed before its start.
     committed_at_start: Index,
-    data_dir: PathBuf,
+    pub(super) options: MemberOptions,
     yielding: Once,
     /// Held while this member finds out whether forced rivals are copies.
     examining: Arc<tokio::sync::Mutex<()>>,
@@ -57,11 +57,15 @@ pub(crate) struct OwnHistory {
 }
 
 impl OwnHistory {
-    pub(crate) fn new(state: Reader<LsmStore>, committed_at_start: Index, data_dir: PathBuf) -> OwnHistory {
+    pub(crate) fn new(
+        state: Reader<LsmStore>,
+        committed_at_start: Index,
+        options: MemberOptions,
+    ) -> OwnHistory {
         OwnHistory {
             state,
             committed_at_start,
-            data_dir,
+            options,
             yielding: Once::new(),
             examining: Arc::default(),
             namesakes: Mutex::default(),
@@ -119,17 +123,16 @@ impl PeerNet {
         while !self.shared.has_replayed() {
             sleep(POLL).await;
         }
-        let mut questions = JoinSet::new();
-        for address in addresses {
+        let questions = ask_all(addresses, |address| {
             let address = address.clone();
             let shared = self.shared.clone();
-            questions.spawn(async move {
+            async move {
                 let channel = shared.calls.channel(&address).await?;
                 reply_within(ROUND_TRIP_TIMEOUT, shared.compare(channel)).await
-            });
-        }
+            }
+        });
         // A difference is recorded, and silence is normal at these addresses.
-        questions.join_all().await;
+        questions.all().await;
         // A member that starts must not serve clients before it has decided whether to yield.
         drop(self.shared.history.examining.lock().await);
     }
@@ -306,7 +309,7 @@ impl Shared {
             return;
         };
         let hello = self.links().own().clone();
-        let dir = &self.history.data_dir;
+        let dir = &self.history.options.data_dir;
         self.history.yielding.call_once(|| {
             let cause = format!(
                 "{} has another history of this cluster ({})",
@@ -318,7 +321,7 @@ impl Shared {
                     "cannot note in the data directory that this member must not start again: {error}"
                 );
             }
-            (self.on_end)(End::Stranger(yielded::advice(dir, &hello.name, &cause)));
+            (self.on_end)(End::Stranger(yielded::advice(&self.history.options, &cause)));
         });
     }
 
@@ -334,13 +337,13 @@ impl Shared {
         if !self.replica.status().configuration.contains(peer) {
             return;
         }
-        let dir = &self.history.data_dir;
+        let dir = &self.history.options.data_dir;
         self.history.yielding.call_once(|| {
             tracing::error!("{}", refusal.message());
             if let Err(error) = duplicate::note(dir, own.incarnation) {
                 tracing::error!("cannot note in the data directory that it is a second copy: {error}");
             }
-            (self.on_end)(End::Stranger(duplicate::advice(&own.name)));
+            (self.on_end)(End::Stranger(duplicate::advice(dir, &own.name)));
         });
     }
 }

@@ -19,7 +19,7 @@ use kvorum_mvcc::{LsmStore, lsm};
 use kvorum_node::adoption::Choice;
 use kvorum_options::{Address, MemberOptions};
 use kvorum_proto::kvorum::v1::Adoption;
-use kvorum_wal::{HardState, RealDisk, Wal, Write};
+use kvorum_wal::{HardState, RealDisk, Write};
 use sha2::{Digest, Sha256};
 
 pub use self::choosing::choose_founder;
@@ -28,17 +28,12 @@ use self::files::Files;
 pub(crate) use self::member::Adopter;
 pub use self::unswap::Unswap;
 use crate::bootstrap::context::StartContext;
+use crate::directory::claim::Claim;
 use crate::directory::identity::Identity;
-use crate::directory::{incarnation, lock, log_options, store_error};
+use crate::directory::member_folder::marker_advice;
+use crate::directory::table::UNSWAPPING;
+use crate::directory::{create, incarnation, read_identity, store_error};
 use crate::ending::StartError;
-
-/// The directory to which etcd's files are moved. etcd can start on it.
-pub(crate) const BACKUP: &str = "etcd-backup";
-
-/// Whether the directory has etcd's log, or is on its way back to etcd.
-pub(super) fn has_files_of_etcd(options: &MemberOptions) -> bool {
-    kvorum_etcd::has_log(&Files::of(options).wal) || options.data_dir.join(unswap::JOURNAL).exists()
-}
 
 /// Takes the directory over, or goes on with that. Waits for other members without a time limit.
 ///
@@ -60,7 +55,7 @@ pub(super) fn run(options: &mut MemberOptions, context: &mut StartContext<'_>) -
 fn inherit(options: &mut MemberOptions) -> Result<(), StartError> {
     let files = Files::of(options);
     // Opening the directory reports a damaged identity.
-    let identity = Identity::load(&RealDisk, &files.data).ok().flatten();
+    let identity = read_identity(&files.data).ok().flatten();
     let Some(identity) = identity.filter(|identity| identity.cluster_uuid == 0) else {
         return Ok(());
     };
@@ -93,7 +88,7 @@ fn inherit(options: &mut MemberOptions) -> Result<(), StartError> {
 /// Begins the log at `term`, so that the first leader is elected above it. Clients such as Patroni take a lower term for stale data.
 fn create_log(options: &MemberOptions, identity: &Identity, term: u64) -> Result<(), StartError> {
     let files = Files::of(options);
-    let _lock = lock(&files.data)?;
+    let _claim = Claim::take(files.places.clone())?;
     // Beside an existing log, a missing store counts as lost.
     if LsmStore::exists(&files.store) == Ok(false) {
         LsmStore::create(&files.store, lsm::Options::default())
@@ -103,17 +98,13 @@ fn create_log(options: &MemberOptions, identity: &Identity, term: u64) -> Result
         hard_state: Some(HardState { term, vote: 0 }),
         ..Write::default()
     };
-    let log_options = log_options(options.log_dir.is_some(), &files.data);
-    let mut wal = Wal::create(RealDisk, &files.log, log_options, &identity.log_mark(), &first)
-        .map_err(StartError::other)?;
-    wal.prepare_next().map_err(StartError::other)?;
-    wal.close().map_err(StartError::other)
+    create::create_log(RealDisk, &files.places, identity, &first).map_err(StartError::other)
 }
 
 /// Opens etcd's files, if this member has to take them over and knows no founder yet.
 pub(crate) fn open(options: &MemberOptions) -> Result<Option<Adopter<'_>>, StartError> {
     let (files, dir) = (Files::of(options), &options.data_dir);
-    if dir.join(unswap::JOURNAL).exists() {
+    if dir.join(UNSWAPPING).exists() {
         return Err(unusable(
             options,
             "`kvorum unswap` has not finished here; run it again".to_owned(),
@@ -138,19 +129,9 @@ pub(crate) fn open(options: &MemberOptions) -> Result<Option<Adopter<'_>>, Start
     let stored = files
         .choice()
         .map_err(|error| unusable(options, error.to_string()))?;
-    match (
-        stored.map(|stored| message::decode(&stored).choice),
-        files.backups().first(),
-    ) {
-        (Some(Choice::Founder(_)), _) => Ok(None),
-        (None, Some(backup)) => Err(unusable(
-            options,
-            format!(
-                "{} holds the files of an earlier etcd; move it elsewhere",
-                backup.display()
-            ),
-        )),
-        (choice, _) => Adopter::open(options, choice.unwrap_or(Choice::None)).map(Some),
+    match stored.map(|stored| message::decode(&stored).choice) {
+        Some(Choice::Founder(_)) => Ok(None),
+        choice => Adopter::open(options, choice.unwrap_or(Choice::None)).map(Some),
     }
 }
 
@@ -162,16 +143,20 @@ pub(crate) fn outcome(options: &MemberOptions) -> Option<Adoption> {
 
 /// Makes the directory that of a member, if the founder is known and that is not done yet.
 fn finish(options: &MemberOptions) -> Result<(), StartError> {
-    let (files, dir) = (Files::of(options), &options.data_dir);
+    let files = Files::of(options);
     let Some(stored) = outcome(options).filter(|_| !files.has_member()) else {
         return Ok(());
     };
     let standing = message::decode(&stored);
-    let (Choice::Founder(founder), _lock) = (standing.choice, lock(dir)?) else {
+    let Choice::Founder(founder) = standing.choice else {
         return Ok(());
     };
+    let claim = Claim::take(files.places.clone())?;
     if files.has_member() {
         return Ok(());
+    }
+    if !files.snap.exists() && !files.snap_backup().exists() {
+        return Err(unusable(options, marker_advice(&files.data)));
     }
     let is_founder = founder == standing.rank;
     if is_founder && LsmStore::exists(&files.store) != Ok(true) {
@@ -196,8 +181,11 @@ fn finish(options: &MemberOptions) -> Result<(), StartError> {
         started: false,
     };
     let places = files
-        .finish(&identity, is_founder)
+        .finish(is_founder)
         .map_err(|error| unusable(options, error.to_string()))?;
+    claim
+        .create(&identity, files.places.layout)
+        .map_err(|error| error.at_start(&files.data))?;
     let places: Vec<_> = places.iter().map(|place| place.to_string_lossy()).collect();
     tracing::info!(
            founder = %format_args!("{:016x}", founder.member),

@@ -13,7 +13,7 @@ use kvorum_node::discovery::Content;
 use kvorum_node::recovery::{assemble, stored_base};
 use kvorum_options::MemberOptions;
 use kvorum_wal::disk::{LockError, RealDisk, RealLock, inherit_owner};
-use kvorum_wal::{Base, Disk, Recovered, SalvageError, Wal, WalError, salvage};
+use kvorum_wal::{Base, Recovered, SalvageError, Wal, WalError, salvage};
 
 use super::state::is_of_etcd;
 use super::{Error, ErrorKind};
@@ -21,7 +21,9 @@ use crate::clock;
 use crate::directory::aside;
 use crate::directory::identity::Identity;
 use crate::directory::log_disk::LogDisk;
-use crate::directory::placement::is_stage;
+use crate::directory::member_folder::refuse_two_roots;
+use crate::directory::moves::copy;
+use crate::directory::places::Places;
 use crate::directory::recovery::apply_log;
 use crate::member::node_options::node_options;
 
@@ -67,7 +69,8 @@ impl Survivor {
         let store_dir = work.join("store");
         let log_dir = work.join("log");
         // With --log-dir, the second copy of the vote is beside the identity. Only the repair of a damaged log needs it.
-        let vote_dir = from.join("vote").exists().then(|| from.to_owned());
+        let root = Places::at(from).root();
+        let vote_dir = root.join("vote").exists().then(|| root.clone());
         let open_store = match LsmStore::exists(&store_dir).map_err(|error| damaged(&error))? {
             true => LsmStore::open,
             false if identity.is_restored() => return Err(invalid(NO_STORE)),
@@ -89,7 +92,7 @@ impl Survivor {
             // The operator knows the original files, not the copies.
             let why = error
                 .to_string()
-                .replace(&*log_dir.to_string_lossy(), &from.join("log").to_string_lossy());
+                .replace(&*log_dir.to_string_lossy(), &root.join("log").to_string_lossy());
             damaged(&format!("{why}; {STORE_ONLY}"))
         })?;
         let (last, mark) = (recovered.last_index, recovered.commit_mark);
@@ -119,7 +122,7 @@ impl Survivor {
                 "it belongs to etcd; restore its member/snap/db with --skip-hash-check instead",
             ));
         }
-        if !LsmStore::exists(&from.join("store")).map_err(|error| damaged(&error))? {
+        if !LsmStore::exists(&Places::at(from).entry("store")).map_err(|error| damaged(&error))? {
             return Err(invalid(NO_STORE));
         }
         let lock = lock(from)?;
@@ -148,7 +151,8 @@ pub fn store_only_warning(revision: Revision) -> String {
 fn identity_in(from: &Path) -> Result<Identity, Error> {
     let invalid = |why: &str| ErrorKind::Invalid.in_directory(from, why);
     let damaged = |why: &dyn std::fmt::Display| ErrorKind::Damaged.in_directory(from, why);
-    let identity = Identity::load_read_only(from).map_err(|error| damaged(&error))?;
+    refuse_two_roots(from).map_err(|error| invalid(&error.to_string()))?;
+    let identity = Identity::load_read_only(&Places::at(from).root()).map_err(|error| damaged(&error))?;
     identity.filter(|identity| identity.started).ok_or_else(|| {
         match crate::directory::placement::member_below(from).or_else(|| aside::list(from).pop()) {
             Some(below) => invalid(&format!(
@@ -178,14 +182,15 @@ fn lock(from: &Path) -> Result<Option<RealLock>, Error> {
 /// Copies the `log` or the `store` into `work`, and returns the path of the copy.
 fn copy_part(from: &Path, name: &str, work: &Path) -> Result<PathBuf, Error> {
     let to = work.join(name);
-    copy(&from.join(name), &to).map_err(|error| {
+    copy(&Places::at(from).entry(name), &to).map_err(|error| {
         let kind = match error.kind() {
             io::ErrorKind::NotFound => ErrorKind::Invalid,
             io::ErrorKind::StorageFull => ErrorKind::Target,
             _ => ErrorKind::Unavailable,
         };
         let mut why = format!(
-            "cannot copy its `{name}`: {error} (if `{name}` is elsewhere, symlink it into this directory)"
+            "cannot copy its `{name}`: {error} (if `{name}` is elsewhere, symlink it into {})",
+            Places::at(from).root().display()
         );
         if name == "log" && kind != ErrorKind::Target {
             why += &format!("; if it is lost, {STORE_ONLY}");
@@ -216,26 +221,4 @@ fn open_log(
         },
         opened => opened,
     }
-}
-
-/// Whether this entry in the directory of a log or a store is no part of it.
-pub(super) fn is_left_out(entry: &Path) -> bool {
-    aside::is_aside(entry) || is_stage(entry) || entry.ends_with("lost+found")
-}
-
-/// Copies a directory to a new one, durably, without what is set aside in it.
-pub(crate) fn copy(from: &Path, to: &Path) -> io::Result<()> {
-    std::fs::create_dir(to)?;
-    for entry in std::fs::read_dir(from)? {
-        let entry = entry?;
-        let (from, to) = (entry.path(), to.join(entry.file_name()));
-        if is_left_out(&from) {
-            continue;
-        }
-        match std::fs::metadata(&from)?.is_dir() {
-            true => copy(&from, &to)?,
-            false => std::fs::copy(&from, &to).and_then(|_| std::fs::File::open(&to)?.sync_all())?,
-        }
-    }
-    RealDisk.sync_dir(to)
 }

@@ -1,27 +1,27 @@
 //! The questions of a member without `--discover` to its peers. They change nothing in a running peer.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_model::MemberRecord;
 use kvorum_node::discovery::{Holding, Standing};
+use kvorum_node::history::History;
 use kvorum_node::peers::{Hello, Verdict};
+use kvorum_node::start::{self, Answer, Caller, Invitation, Peer};
 use kvorum_options::MemberOptions;
 use kvorum_proto::REASON;
 use kvorum_proto::current::SurveyRequest;
-use tokio::task::JoinSet;
 use tonic::Status;
 
-use crate::bootstrap::discovery::standing_of;
-use crate::bootstrap::evidence::{Answer, Caller, Invitation, Peer};
+use crate::bootstrap::discovery::{history_at, standing_of};
 use crate::bootstrap::join_failures::JoinFailures;
-use crate::bootstrap::origin;
 use crate::bootstrap::peer_port::introduce;
 use crate::directory::identity::Identity;
 use crate::ending::Restart;
 use crate::member::stored::is_before_first_election;
 use crate::peers::dial::Calls;
 use crate::peers::handshake::own_hello;
+use crate::peers::questions::{Questions, ask_all};
 use crate::peers::refusals::{Ground, parse_refusal};
 
 /// How long silent peers may delay the start of a member with data.
@@ -55,33 +55,42 @@ impl Inquiry {
             addresses: options.initial_member_addresses(member),
         });
         let addresses = options.peer_addresses().iter().map(ToString::to_string).collect();
+        let mut as_joiner = Hello::of_joiner(&options.name, addresses);
+        if let Some(planned) = identity.filter(|identity| identity.cluster_uuid == 0) {
+            // The ID depends on the cluster token, so the cluster can tell an initial member with a wrong one.
+            as_joiner
+                .others
+                .insert(planned.member, as_joiner.addresses.clone());
+        }
         Inquiry {
             calls: calls.clone(),
             peers: peers.chain(caller.cloned()).collect(),
             as_member: identity.map(|identity| own_hello(identity, 0, &MemberRecord::default())),
-            as_joiner: Hello::of_joiner(&options.name, addresses),
+            as_joiner,
             is_forced: false,
         }
     }
 
     /// The answers of all peers, ordered by name.
     pub(super) async fn ask_all(&self) -> Vec<Peer> {
-        let mut peers = self.questions().join_all().await;
+        let mut peers = self.questions(Duration::MAX).all().await;
         peers.sort_by(|one, other| one.name.cmp(&other.name));
         peers
     }
 
-    /// The answers that arrive within [`BRIEF`], and before a peer accepts this member.
+    /// The answers until a peer accepts this member. A peer counts as silent unless it begins to answer within [`BRIEF`].
     pub(super) async fn ask_briefly(&self) -> Vec<Peer> {
-        let deadline = tokio::time::Instant::now() + BRIEF;
-        let mut questions = self.questions();
-        let mut peers = Vec::new();
-        while let Ok(Some(Ok(peer))) = tokio::time::timeout_at(deadline, questions.join_next()).await
-            && !matches!(peer.answer, Answer::Accepts(_))
-        {
-            peers.push(peer);
+        let accepts = |peer: &Peer| matches!(peer.answer, Answer::Accepts(_));
+        self.questions(BRIEF).until(accepts).await
+    }
+
+    /// The history that the peer `name` has applied; an empty one if it does not tell.
+    pub(super) async fn history(&self, name: &str, uuid: u128) -> History {
+        let peer = self.peers.iter().find(|peer| peer.name == name);
+        match peer.and_then(|peer| peer.addresses.first()) {
+            Some(address) => history_at(&self.calls, address, uuid).await,
+            None => History::default(),
         }
-        peers
     }
 
     /// Sends a running initial member back to waiting if a peer objects before the first election. That peer was down at the start.
@@ -92,7 +101,7 @@ impl Inquiry {
             if !is_unused() {
                 return;
             }
-            if let Some(peer) = origin::objector(&self.ask_all().await).filter(|_| is_unused()) {
+            if let Some(peer) = start::objector(&self.ask_all().await).filter(|_| is_unused()) {
                 return restart.request(&format!(
                     "this member is empty, and {} shows that a cluster exists",
                     peer.name
@@ -101,14 +110,13 @@ impl Inquiry {
         }
     }
 
-    fn questions(&self) -> JoinSet<Peer> {
-        self.peers
-            .iter()
-            .map(|peer| self.clone().ask(peer.clone()))
-            .collect()
+    fn questions(&self, patience: Duration) -> Questions<Peer> {
+        ask_all(&self.peers, |peer| self.clone().ask(peer.clone(), patience))
     }
 
-    async fn ask(self, Caller { name, addresses }: Caller) -> Peer {
+    /// `patience` limits only the first answer. On a long link, an invitation takes several more round trips.
+    async fn ask(self, Caller { name, addresses }: Caller, patience: Duration) -> Peer {
+        let began = Instant::now();
         let mut peer = Peer {
             name,
             ..Peer::default()
@@ -116,7 +124,9 @@ impl Inquiry {
         let mut failures = JoinFailures::default();
         for address in &addresses {
             if let Some(hello) = &self.as_member {
-                peer.answer = self.answer(&peer.name, address, hello).await;
+                let left = patience.saturating_sub(began.elapsed());
+                let answer = tokio::time::timeout(left, self.answer(&peer.name, address, hello)).await;
+                peer.answer = answer.unwrap_or(Answer::Silent);
             }
             let is_refused = peer.knows_member() || peer.answer == Answer::OtherCluster;
             if is_refused || matches!(peer.answer, Answer::Accepts(_)) {
@@ -170,6 +180,7 @@ impl Inquiry {
                     member: hello.to,
                     token_hash: hello.token_hash,
                     cluster_uuid: hello.cluster_uuid,
+                    feature_level: hello.feature_level,
                     is_for_own_address: expected_at.any(|at| self.as_joiner.addresses.contains(at)),
                 })
             }

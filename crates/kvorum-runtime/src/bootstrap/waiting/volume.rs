@@ -6,17 +6,20 @@ use std::path::{Path, PathBuf};
 
 use kvorum_node::discovery::{Content, Evidence, Holding, Owner};
 use kvorum_node::history::History;
+use kvorum_node::start::{Files, Invitation, OnDisk, Wish};
 use kvorum_options::MemberOptions;
-use kvorum_wal::RealDisk;
 
 use super::founded_file;
-use crate::bootstrap::evidence::{Invitation, OnDisk, Wish};
-use crate::bootstrap::initial;
+use crate::bootstrap::{evidence, initial};
 use crate::directory::claim::Claim;
+use crate::directory::contents::Contents;
 use crate::directory::identity::Identity;
+use crate::directory::member_folder::{FENCING_LEVEL, Vanished, vanished_advice};
 use crate::directory::notes::{MET_OTHER, MetOther, Notes, REMOVED, REMOVED_ID, USED};
 use crate::directory::placement::{self, refuse_nested_cluster, refuse_unfinished_restore};
-use crate::directory::{self, aside, identity_error};
+use crate::directory::places::{Layout, Places};
+use crate::directory::table::{IDENTITY, LOCK};
+use crate::directory::{self, aside, read_identity};
 use crate::ending::StartError;
 use crate::member::stored::{self, StoredReplica};
 
@@ -38,9 +41,8 @@ pub(in crate::bootstrap) struct Volume {
 impl Volume {
     /// Locks the directory. Refuses one that the member could not use, before the cluster replaces anybody for it.
     pub(super) fn open(options: &MemberOptions) -> Result<Volume, StartError> {
-        let dir = &options.data_dir;
         let claim = directory::prepare(options)?;
-        let identity = Identity::load(&RealDisk, dir).map_err(|error| identity_error(dir, error))?;
+        let identity = Contents::read(options)?.identity;
         let mut volume = Volume {
             options: options.clone(),
             identity,
@@ -92,8 +94,8 @@ impl Volume {
     pub(super) fn has_changed(&self) -> bool {
         let dir = &self.options.data_dir;
         self.claim.anchors.check().is_err()
-            || !dir.join("lock").exists()
-            || !Identity::load(&RealDisk, dir).is_ok_and(|identity| identity == self.identity)
+            || !dir.join(LOCK).exists()
+            || !read_identity(dir).is_ok_and(|identity| identity == self.identity)
             || !founded_file::read(&self.options).is_ok_and(|memory| memory == self.memory)
             || self.refuse_strange_content().is_err()
     }
@@ -103,44 +105,48 @@ impl Volume {
         let Some(identity) = &self.identity else {
             return OnDisk::Nothing;
         };
-        let member = OnDisk::Member(identity.cluster_uuid);
-        if self.damage.is_some() {
-            return OnDisk::Damaged(identity.cluster_uuid);
-        }
-        if !self.options.may_wait() {
-            return if identity.started {
-                member
-            } else {
-                OnDisk::Identity
-            };
-        }
-
         let planned = initial::identity(&self.options, identity.incarnation);
-        let is_as_planned = identity.member == planned.member && identity.token_hash == planned.token_hash;
-        let fits = match wish {
-            Wish::Join | Wish::JoinThrough => false,
-            Wish::Discover(own) => {
-                let is_alone = matches!(self.options.roster(), Ok(Some(roster)) if roster.size == 1);
-                is_as_planned
-                    && own == 0
-                    && (is_alone || self.memory.is_some())
-                    && !self.options.formation.has_initial_data()
-            }
-            Wish::None | Wish::Standby | Wish::Found => is_as_planned,
+        let files = Files {
+            cluster_uuid: identity.cluster_uuid,
+            initial_members: identity.initial_members.len(),
+            is_started: identity.started,
+            is_restored: identity.is_restored(),
+            is_as_planned: identity.member == planned.member && identity.token_hash == planned.token_hash,
+            is_damaged: self.damage.is_some(),
+            is_barred: self.bar().is_some(),
         };
-        // A cluster of one keeps even an empty store for as long as it is meant to be alone.
-        let stays_alone =
-            matches!(wish, Wish::None | Wish::Standby | Wish::Found) && planned.initial_members.len() == 1;
-        let may_be_unused = match identity.initial_members.len() {
-            0 => false,
-            1 => !identity.started || !stays_alone,
-            _ => identity.cluster_uuid == 0,
+        let plan = evidence::plan(&self.options, wish, self.memory.is_some());
+        files.worth(&plan, || self.is_unused(identity))
+    }
+
+    /// Why the member must not run with its data, and what to do.
+    pub(super) fn bar(&self) -> Option<String> {
+        let contents = self.contents()?;
+        let has_vanished = match contents.vanished {
+            Vanished::No => false,
+            Vanished::Yes => true,
+            Vanished::IfFenced => self.has_run_at(self.identity.as_ref()?, FENCING_LEVEL),
         };
-        match may_be_unused && !identity.is_restored() && self.is_unused(identity) {
-            true if fits => OnDisk::Unused,
-            true => OnDisk::Outdated,
-            false => member,
+        if has_vanished {
+            return Some(vanished_advice(&self.options));
         }
+        contents.bar.map(|bar| bar.to_string())
+    }
+
+    /// Whether the member has published this feature level or a later one. Files that cannot be read count as recent.
+    fn has_run_at(&self, identity: &Identity, level: u32) -> bool {
+        let stored = self
+            .stored
+            .get_or_init(|| stored::read(&self.options, identity, &self.claim).ok());
+        stored.as_ref().is_none_or(|stored| {
+            let own = stored.status.cluster.members.get(&identity.member);
+            own.is_some_and(|own| own.incarnation == identity.incarnation && own.feature_level >= level)
+        })
+    }
+
+    /// What the directory holds now. If that cannot be read, it [has changed](Volume::has_changed).
+    pub(super) fn contents(&self) -> Option<Contents> {
+        Contents::read(&self.options).ok()
     }
 
     /// Files that cannot be read count as used. The start reports what is wrong with them.
@@ -161,18 +167,18 @@ impl Volume {
         stored.as_ref().is_some_and(|stored| stored.is_unused)
     }
 
-    /// Removes the files of a directory that is [unused](OnDisk::Unused). They move first, so a crash leaves no part of a member.
+    /// Removes the files of a directory that is [unused](OnDisk::Unused).
     pub(super) fn discard(&mut self) -> Result<(), StartError> {
         tracing::info!("the data directory has no data from its earlier start, and counts as empty");
-        self.write(|_| aside::delete(&aside::set_aside(&self.options)?))?;
+        self.write(|_| self.claim.discard())?;
         self.identity = None;
         self.stored.take();
         Ok(())
     }
 
-    /// Removes the lock file of a directory without data, because a restore needs an empty directory.
+    /// Removes the lock file of a directory without data, so that a restore can take the lock.
     pub(super) fn vacate(&self) -> Result<(), StartError> {
-        self.write(|dir| std::fs::remove_file(dir.join("lock")))
+        self.write(|dir| std::fs::remove_file(dir.join(LOCK)))
     }
 
     pub(super) fn evidence(&self) -> Result<Evidence, StartError> {
@@ -283,7 +289,7 @@ impl Volume {
                 path.display()
             ));
         }
-        let source = snapshot.and_then(|path| Identity::load(&RealDisk, path).ok()?);
+        let source = snapshot.and_then(|path| read_identity(path).ok()?);
         let is_used = self.memory == Some(founded_file::content(token))
             || source.is_some_and(|source| source.token == *token);
         is_used.then(|| {
@@ -295,12 +301,12 @@ impl Volume {
     }
 
     /// Makes the directory that of an initial member of a new cluster.
-    pub(super) fn found(&mut self, incarnation: u128) -> Result<(), StartError> {
+    pub(super) fn found(&mut self, incarnation: u128, feature_level: u32) -> Result<(), StartError> {
         let dir = &self.options.data_dir;
         refuse_nested_cluster(dir).map_err(|why| self.unusable(why))?;
         if !self.options.formation.has_initial_data() {
             refuse_unfinished_restore(dir).map_err(|why| self.unusable(why))?;
-            self.store(initial::identity(&self.options, incarnation))?;
+            self.store(initial::identity(&self.options, incarnation), feature_level)?;
             if self.options.formation.discover.is_some() {
                 tracing::info!("bootstrapping a new, empty cluster");
                 // This cluster was asked for, so it is no leftover of other options.
@@ -311,7 +317,7 @@ impl Volume {
         self.vacate()?;
         initial::restore_initial_data(&self.options)?;
         self.claim = directory::prepare(&self.options)?;
-        self.identity = Identity::load(&RealDisk, dir).map_err(|error| identity_error(dir, error))?;
+        self.identity = Contents::read(&self.options)?.identity;
         Ok(())
     }
 
@@ -329,7 +335,7 @@ impl Volume {
             Some(_) => self.set_aside(cluster)?,
             None => {}
         }
-        self.store(Identity {
+        let identity = Identity {
             member: invitation.member,
             name: self.options.name.clone(),
             token: self.options.cluster_token.clone(),
@@ -338,10 +344,11 @@ impl Volume {
             incarnation,
             initial_members: Vec::new(),
             started: false,
-        })
+        };
+        self.store(identity, invitation.feature_level)
     }
 
-    /// Deletes the data afterwards if `cluster` has all of it. So a crash leaves no member with a part of its files.
+    /// Deletes the data instead if `cluster` has all of it.
     fn set_aside(&mut self, cluster: &History) -> Result<(), StartError> {
         // A member that has yielded may have writes of another history, so an unreadable note keeps the data too.
         let is_spare = self
@@ -350,10 +357,6 @@ impl Volume {
             && matches!(Notes::read(self.dir()).yielded, Ok(None));
 
         let content = self.content();
-        let place = self.write(|_| {
-            aside::set_aside(&self.options)
-                .map_err(|error| io::Error::other(format!("cannot set its data aside: {error}")))
-        })?;
         self.identity = None;
         self.damage = None;
         self.stored.take();
@@ -362,8 +365,12 @@ impl Volume {
             tracing::info!(
                 "deleting the data that this member had before its removal; the cluster has all of it"
             );
-            return self.write(|_| aside::delete(&place));
+            return self.write(|_| self.claim.discard());
         }
+        let place = aside::next_place(self.dir());
+        self.claim
+            .set_aside(&place)
+            .map_err(|error| self.unusable(format!("cannot set its data aside: {error}")))?;
         tracing::warn!(
             revision = content.map(|content| content.revision),
             "set aside the data that this member had before its removal, in {}; `kvorum restore` reads it; delete it when you \
@@ -373,8 +380,11 @@ impl Volume {
         Ok(())
     }
 
-    fn store(&mut self, identity: Identity) -> Result<(), StartError> {
-        directory::store_first_identity(self.dir(), &self.claim, &identity)?;
+    fn store(&mut self, identity: Identity, feature_level: u32) -> Result<(), StartError> {
+        let layout = Layout::of_new_member(&self.options, feature_level);
+        self.claim
+            .create(&identity, layout)
+            .map_err(|error| error.at_start(self.dir()))?;
         self.identity = Some(identity);
         Ok(())
     }
@@ -386,7 +396,7 @@ impl Volume {
 
 /// Keeps a removed member from running again, also while no peer tells it.
 pub(in crate::bootstrap) fn note_removal(dir: &Path, member: u64) -> io::Result<()> {
-    let identity = Identity::load(&RealDisk, dir).map_err(io::Error::other)?;
+    let identity = read_identity(dir).map_err(io::Error::other)?;
     let identity = identity.filter(|identity| identity.member == member);
     let identity = identity.ok_or_else(|| io::Error::other("it no longer has this member's identity"))?;
     REMOVED.write(dir, identity.incarnation)?;
@@ -396,7 +406,7 @@ pub(in crate::bootstrap) fn note_removal(dir: &Path, member: u64) -> io::Result<
 /// The member's files with their sizes. They change while somebody copies or deletes there.
 pub(super) fn listing(options: &MemberOptions) -> Vec<(PathBuf, u64)> {
     let mut found = Vec::new();
-    let identity = options.data_dir.join("identity");
+    let identity = Places::of(options).entry(IDENTITY);
     let restoring = placement::restoring_inside(&options.data_dir);
     let mut level = vec![
         identity,
@@ -431,7 +441,10 @@ mod tests {
         let mut volume = Volume::open(&options).unwrap();
         std::fs::create_dir(placement::restoring_inside(&options.data_dir)).unwrap();
 
-        let error = volume.found(7).unwrap_err().to_string();
+        let error = volume
+            .found(7, kvorum_mvcc::FEATURE_LEVEL)
+            .unwrap_err()
+            .to_string();
         assert!(error.contains("restore again"), "{error}");
     }
 
@@ -441,7 +454,7 @@ mod tests {
         let mut options = MemberOptions::default();
         options.data_dir = temporary.path().join("member");
         let mut volume = Volume::open(&options).unwrap();
-        volume.found(7).unwrap();
+        volume.found(7, kvorum_mvcc::FEATURE_LEVEL).unwrap();
 
         let note = options.data_dir.join(REMOVED.0);
         std::fs::create_dir(&note).unwrap();
