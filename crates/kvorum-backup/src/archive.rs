@@ -146,7 +146,8 @@ impl Archive {
             }
             Some(found) if found.predecessors.iter().any(|earlier| earlier.cluster == folder) => {
                 return Err(Error::Refused(format!(
-                    "a recovery has replaced this cluster with cluster {}; stop this member, and start it when it can reach that cluster; if that \
+                    "a recovery has replaced this cluster with cluster {}, which has taken over the location; if that was a rehearsal, give this \
+                     cluster a new backup-to; otherwise stop this member, and start it when it can reach that cluster; if that \
                      cluster is gone, run `kvorum recover --from LOCATION` with this backup",
                     found.cluster
                 )));

@@ -179,11 +179,14 @@ impl Catalog {
 
     /// The newest state that the cluster is known to have had.
     pub fn newest(&self) -> Option<Point> {
+        self.points().max()
+    }
+
+    /// The states that the names and the head show, in any order.
+    pub(crate) fn points(&self) -> impl Iterator<Item = Point> {
         let ends = self.changes.keys().filter_map(|changes| changes.end);
         let bases = self.bases.keys().map(|base| base.point);
-        ends.chain(bases)
-            .chain(self.head.as_ref().map(|head| head.point))
-            .max()
+        ends.chain(bases).chain(self.head.as_ref().map(|head| head.point))
     }
 
     /// The moments that cannot be restored although later ones are known: after the first point, and before the second.

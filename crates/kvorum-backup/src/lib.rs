@@ -15,6 +15,7 @@ mod archive;
 mod catalog;
 mod ledger;
 mod lineage;
+mod liveness;
 mod location;
 mod names;
 mod notice;
@@ -28,18 +29,21 @@ mod succession;
 mod takeover;
 #[cfg(test)]
 mod tests;
+mod tip;
 mod writer;
 
 pub use archive::{Archive, BaseReader, ChangesReader};
 pub use catalog::{Catalog, Span};
 pub use lineage::{Lineage, Mark};
-pub use location::{Location, replace_variables};
-pub use names::Point;
+pub use liveness::Liveness;
+pub use location::{Location, has_s3_variables, use_member_environment};
+pub use names::{Point, time_text};
 pub use notice::Verification;
 pub use plan::{Plan, Stop};
 pub use pool::share_space;
 pub use seal::Key;
-pub use writer::{Frames, Member, Options, Standing, Status, Writer};
+pub use tip::Tip;
+pub use writer::{ForeignBackup, Frames, Member, Options, Standing, Status, Writer};
 
 /// Why a backup cannot be read or written. Each message is one line, and has no credentials.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -2,6 +2,7 @@
 
 mod bucket;
 mod directory;
+mod environment;
 mod failure;
 mod refusal;
 mod requests;
@@ -18,11 +19,10 @@ use bytes::Bytes;
 
 use self::bucket::Bucket;
 use self::directory::Directory;
+pub use self::environment::{has_s3_variables, use_member_environment};
 #[cfg(test)]
 pub(crate) use self::failure::without_credentials;
 use self::requests::{Caller, Requests};
-use self::variables::Variables;
-pub use self::variables::replace_variables;
 use crate::Error;
 
 /// Named byte strings. A put is atomic and durable.
@@ -50,6 +50,10 @@ pub(crate) trait Objects: Send + Sync {
     fn delete(&self, names: Vec<String>) -> Result<(), Error>;
     /// Removes what is no object, such as halves of files.
     fn tidy(&self, _folder: &str) {}
+    /// See [`Location::is_busy`].
+    fn is_busy(&self) -> bool {
+        false
+    }
 }
 
 /// A directory, or `s3://BUCKET/PREFIX`. Opening it sends no request.
@@ -89,7 +93,7 @@ impl Location {
         let requests = Requests::start(caller)?;
         let objects: Arc<dyn Objects> = match text.split_once("://") {
             None if !text.is_empty() => Arc::new(Directory::new(text, data_dir, requests)?),
-            Some(("s3", rest)) => Arc::new(Bucket::new(rest, Variables::of_process(), requests)?),
+            Some(("s3", rest)) => Arc::new(Bucket::new(rest, environment::variables_for(text), requests)?),
             _ => {
                 return Err(refused(
                     "a backup location is a directory, or s3://BUCKET/PREFIX with the server's URL in AWS_ENDPOINT_URL",
@@ -97,6 +101,11 @@ impl Location {
             }
         };
         Ok(Location::of(text, objects))
+    }
+
+    /// Whether the server's last answer was to try again, as with HTTP status 503.
+    pub fn is_busy(&self) -> bool {
+        self.objects.is_busy()
     }
 
     pub(crate) fn of(text: &str, objects: Arc<dyn Objects>) -> Location {

@@ -40,7 +40,7 @@ impl fmt::Display for Point {
 }
 
 /// A Unix time in ms as RFC 3339. It is exact, so that it can be given as a moment.
-pub(crate) fn time_text(ms: u64) -> String {
+pub fn time_text(ms: u64) -> String {
     let instant = OffsetDateTime::from_unix_timestamp_nanos(i128::from(ms) * 1_000_000).ok();
     let text = instant.and_then(|instant| instant.format(&Rfc3339).ok());
     text.unwrap_or_else(|| format!("{ms} ms after 1970"))

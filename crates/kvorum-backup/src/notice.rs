@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::archive::{Head, OWNER, json};
 use crate::ledger::BaseId;
-use crate::{Archive, Error, Location, now_ms};
+use crate::{Archive, Catalog, Error, Location, now_ms};
 
-const NOTICE: &str = "notice";
+pub(crate) const NOTICE: &str = "notice";
 /// Lets the members begin a backup where theirs has vanished.
 pub(crate) const ANEW: &str = "begin-anew";
 /// Members pass the cause of a failure to each other every second.
@@ -112,7 +112,7 @@ impl Archive {
     }
 
     fn newest_listed_base(&self) -> Result<Option<BaseId>, Error> {
-        let catalog = self.catalog()?;
+        let catalog = Catalog::new(None, self.list_bases()?);
         let newest = catalog.spans().last().and_then(|span| span.bases.last());
         Ok(newest.map(|(base, _)| base.id()))
     }

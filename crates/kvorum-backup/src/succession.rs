@@ -4,21 +4,16 @@
 //! and its points in time can be restored until they are too old. Only a member whose [`predecessors`](crate::Member::predecessors) name the owner may
 //! do this, so that a restored copy never takes the location of its original.
 
-use std::time::Duration;
-
 use serde::{Deserialize, Serialize};
 
 use crate::archive::{OWNER, Owner, is_uuid, json, parse_owner};
 use crate::names::{Base, Piece};
+use crate::notice::NOTICE;
 use crate::salvage::clusters;
 use crate::{Archive, Error, Location, Options, Standing};
 
 /// A copy of the list in the successor's folder. It identifies the newest cluster if `kvorum-backup.json` is lost.
 const PREDECESSORS: &str = "predecessors";
-/// A living cluster renews its head within this time, even if its writer has just failed.
-const HEAD_PATIENCE_S: u32 = 10;
-/// A quiet writer begins a requested base within this time.
-const REQUEST_PATIENCE_S: u32 = 25;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Predecessor {
@@ -65,6 +60,10 @@ pub(crate) fn succeed(options: &Options, standing: &Standing, replaced: &[u128])
     location.objects.put(&copy, json(&predecessors).into())?;
     owner.predecessors = predecessors;
     location.objects.put(OWNER, json(&owner).into())?;
+    // If the predecessor still runs, it must learn of this. An idle writer polls only its notice, and reads the owner if that is gone.
+    if let Err(error) = former.delete(&[NOTICE.to_owned()]) {
+        tracing::debug!("cannot remove the notice of the predecessor: {error}");
+    }
     tracing::info!(
         predecessor = former.cluster(),
         "continuing the backup in {location} after a recovery"
@@ -124,7 +123,8 @@ impl Archive {
         }
     }
 
-    /// Deletes the backups of the clusters that were replaced at least `keep_ms` before the cluster time `now_ms`.
+    /// Deletes the backups of the clusters that were replaced at least `keep_ms` before the cluster time `now_ms`. It spares a
+    /// cluster that has left a takeover notice since.
     ///
     /// Their names stay in `kvorum-backup.json`, because rewriting it could undo a succession that happens meanwhile.
     pub(crate) fn remove_predecessors(&self, now_ms: u64, keep_ms: u64) -> Result<(), Error> {
@@ -134,6 +134,9 @@ impl Archive {
             .filter(|earlier| earlier.replaced_ms <= oldest_ms)
         {
             let archive = self.of_predecessor(predecessor);
+            if archive.is_displaced()? {
+                continue;
+            }
             let listing = self.location.objects.list(&archive.folder)?;
             let (ends, rest): (Vec<String>, Vec<String>) = listing
                 .into_iter()
@@ -143,36 +146,5 @@ impl Archive {
             archive.delete(&rest)?;
         }
         Ok(())
-    }
-
-    /// Whether a cluster with a leader still writes here. It watches the location for up to 25 s.
-    ///
-    /// An idle cluster writes nothing to S3 for minutes, so this asks it for a base.
-    ///
-    /// # Errors
-    /// The location does not answer, or may not be written.
-    pub fn is_written(&self) -> Result<bool, Error> {
-        self.is_written_while(|| std::thread::sleep(Duration::from_secs(1)))
-    }
-
-    pub(crate) fn is_written_while(&self, mut pass_second: impl FnMut()) -> Result<bool, Error> {
-        let look = || -> Result<_, Error> {
-            let bases = self.location.objects.list(&self.path("bases"))?;
-            Ok((self.head()?, bases.into_iter().max()))
-        };
-        let before = look()?;
-        let (head, _) = &before;
-        let mut patience_s = HEAD_PATIENCE_S;
-        if head.as_ref().is_some_and(|head| head.ledger.quiet_ms > 0) {
-            self.ask_for_base()?;
-            patience_s = REQUEST_PATIENCE_S;
-        }
-        for _ in 0..patience_s {
-            pass_second();
-            if look()? != before {
-                return Ok(true);
-            }
-        }
-        Ok(false)
     }
 }

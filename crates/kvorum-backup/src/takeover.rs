@@ -4,6 +4,9 @@
 //! apart. Only the displaced cluster can report it, and only an operator can decide which history is wanted.
 //!
 //! The notice is an object of its own. Version 0.4.0 ignores that name, but would drop a new field when it rewrites `notice`.
+//!
+//! A copy that was recovered writes to another folder. The notice about that has another name, and counts for all later owners of
+//! the location.
 
 use std::fmt;
 
@@ -13,7 +16,10 @@ use crate::archive::{Head, json};
 use crate::names::time_text;
 use crate::{Archive, Error, Point, seal};
 
-const TAKEOVER: &str = "takeover";
+/// Another history continues in the cluster's folder.
+pub(crate) const TAKEOVER: &str = "takeover";
+/// A recovery has replaced the cluster, although it still runs.
+pub(crate) const DISPLACED: &str = "displaced";
 
 #[derive(Serialize, Deserialize)]
 struct Takeover {
@@ -49,18 +55,36 @@ impl fmt::Display for History {
 
 impl Archive {
     /// Leaves the notice of a cluster that has come up to `tip`. An earlier notice stays.
-    pub(crate) fn note_takeover(&self, tip: &Head, found_ms: u64) -> Result<(), Error> {
+    pub(crate) fn note_takeover(&self, name: &str, tip: &Head, found_ms: u64) -> Result<(), Error> {
         let takeover = Takeover {
             found_ms,
             displaced: History::of(tip),
         };
-        let path = self.path(TAKEOVER);
+        let path = self.path(name);
         let sealed = seal::seal(self.key.as_ref(), &path, &json(&takeover));
         self.location.objects.create(&path, sealed)
     }
 
-    fn has_takeover(&self) -> Result<bool, Error> {
-        Ok(self.location.objects.get(&self.path(TAKEOVER))?.is_some())
+    fn has(&self, name: &str) -> Result<bool, Error> {
+        Ok(self.location.objects.get(&self.path(name))?.is_some())
+    }
+
+    pub(crate) fn is_displaced(&self) -> Result<bool, Error> {
+        self.has(DISPLACED)
+    }
+
+    /// The notices that count for this backup, each with its folder and its name.
+    fn takeover_notices(&self) -> Result<Vec<(Archive, &'static str)>, Error> {
+        let mut notices = Vec::new();
+        if self.has(TAKEOVER)? {
+            notices.push((self.clone(), TAKEOVER));
+        }
+        for earlier in self.earlier() {
+            if earlier.is_displaced()? {
+                notices.push((earlier, DISPLACED));
+            }
+        }
+        Ok(notices)
     }
 
     /// A line that names both histories, if a cluster has left a takeover notice. A damaged notice counts, too.
@@ -68,11 +92,11 @@ impl Archive {
     /// # Errors
     /// The location does not answer.
     pub fn takeover(&self) -> Result<Option<String>, Error> {
-        if !self.has_takeover()? {
+        let Some((folder, name)) = self.takeover_notices()?.pop() else {
             return Ok(None);
-        }
+        };
 
-        let displaced = match self.note::<Takeover>(TAKEOVER)? {
+        let displaced = match folder.note::<Takeover>(name)? {
             Some(Takeover { found_ms, displaced }) => {
                 format!(
                     "{displaced}, and its cluster was still running at {}",
@@ -85,9 +109,14 @@ impl Archive {
             Some(head) => History::of(&head).to_string(),
             None => "has lost its head".to_owned(),
         };
+        let event = match name {
+            DISPLACED => {
+                "a recovery has taken this location from a running cluster, whose revisions can still be restored with --at"
+            }
+            _ => "a copy of the cluster or a forced cluster has shared this location",
+        };
         Ok(Some(format!(
-            "a copy of the cluster or a forced cluster has shared this location: the displaced history {displaced}; the stored \
-             history {stored}"
+            "{event}: the displaced history {displaced}; the stored history {stored}"
         )))
     }
 
@@ -115,10 +144,10 @@ impl Archive {
     /// # Errors
     /// The location does not answer, or may not be written.
     pub fn clear_takeover(&self) -> Result<bool, Error> {
-        let had_notice = self.has_takeover()?;
-        if had_notice {
-            self.delete(&[TAKEOVER.to_owned()])?;
+        let notices = self.takeover_notices()?;
+        for (folder, name) in &notices {
+            folder.delete(&[(*name).to_owned()])?;
         }
-        Ok(had_notice)
+        Ok(!notices.is_empty())
     }
 }

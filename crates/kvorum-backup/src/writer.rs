@@ -9,6 +9,7 @@ mod audit;
 mod bases;
 mod bulletin;
 mod changes;
+mod dispute;
 mod heartbeats;
 mod lookout;
 mod pace;
@@ -28,6 +29,7 @@ use kvorum_raft::Entry;
 pub(crate) use self::bases::Bases;
 use self::bulletin::Bulletins;
 pub(crate) use self::changes::Shipper;
+pub use self::dispute::ForeignBackup;
 use self::pace::Pace;
 pub(crate) use self::shared::Shared;
 use self::shared::Thread;
@@ -85,6 +87,8 @@ pub trait Member: Send + Sync + 'static {
     fn predecessors(&self) -> Vec<u128> {
         Vec::new()
     }
+    /// Reports that the location holds the backup of another cluster or history, or that it no longer does.
+    fn note_foreign(&self, _backup: Option<ForeignBackup>) {}
     /// Keeps a number beyond a restart. It stands for the backup that has been begun.
     fn remember(&self, _backup: u128) {}
     /// That number.

@@ -198,6 +198,10 @@ impl Bucket {
 }
 
 impl Objects for Bucket {
+    fn is_busy(&self) -> bool {
+        self.requests.is_busy()
+    }
+
     fn get(&self, name: &str) -> Result<Option<Bytes>, Error> {
         let found = self.send(name, Stake::Request, &|store, name| {
             Box::pin(async move { store.get(&name).await?.bytes().await })

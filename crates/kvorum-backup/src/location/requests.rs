@@ -74,6 +74,7 @@ pub(super) struct Requests {
     /// `None` only while it is dropped.
     runtime: Option<Runtime>,
     was_reached: AtomicBool,
+    is_busy: AtomicBool,
     reported_at: Mutex<Instant>,
 }
 
@@ -100,6 +101,7 @@ impl Requests {
             caller,
             runtime: Some(runtime),
             was_reached: AtomicBool::new(false),
+            is_busy: AtomicBool::new(false),
             reported_at: Mutex::new(Instant::now()),
         })
     }
@@ -113,7 +115,12 @@ impl Requests {
         let mut first_failed_at = None;
         let mut count = 0;
         loop {
-            let failure = match self.wait_for(attempt()?) {
+            let result = self.wait_for(attempt()?);
+            let is_busy = result
+                .as_ref()
+                .is_err_and(|failure| failure.kind == FailureKind::Transient);
+            self.is_busy.store(is_busy, Ordering::Relaxed);
+            let failure = match result {
                 Ok(answer) => {
                     self.was_reached.store(true, Ordering::Relaxed);
                     return Ok(answer);
@@ -139,6 +146,11 @@ impl Requests {
             let [jitter] = seal::random();
             std::thread::sleep(pause + pause * u32::from(jitter) / 512);
         }
+    }
+
+    /// Whether the last attempt had a transient failure.
+    pub fn is_busy(&self) -> bool {
+        self.is_busy.load(Ordering::Relaxed)
     }
 
     fn wait_for<T: Send + 'static>(&self, attempt: Attempt<T>) -> Result<T, Failure> {

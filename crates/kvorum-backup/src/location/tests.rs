@@ -13,6 +13,7 @@ use rustls::{ServerConfig, ServerConnection, StreamOwned};
 use super::failure::FailureKind;
 use super::requests::{Attempts, Stake};
 use super::transport::while_sending;
+use super::variables::Variables;
 use super::*;
 
 const RESTORE: Caller = Caller::Restore(|_| {});

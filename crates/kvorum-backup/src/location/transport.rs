@@ -232,7 +232,8 @@ impl Transport {
             .https_only(allows_http.as_deref() != Some("true"))
             .connect_timeout(self.duration(ClientConfigKey::ConnectTimeout)?);
         let Some(proxy) = self.variables.get("AWS_PROXY_URL") else {
-            return Ok(builder);
+            let proxies = self.variables.proxies().into_iter();
+            return Ok(proxies.fold(builder.no_proxy(), ClientBuilder::proxy));
         };
         let proxy = Proxy::all(proxy)
             .map_err(|_| FailureKind::Permanent.because("write AWS_PROXY_URL as http://HOST:PORT"))?;

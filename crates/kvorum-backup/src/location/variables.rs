@@ -1,11 +1,10 @@
-//! The variables `AWS_*`, checked and turned into the settings of S3's client. The library panics on a value that does not fit
-//! into a header or a URL.
+//! The variables `AWS_*` and those for proxies, checked and turned into the settings of S3's client. The library panics
+//! on a value that does not fit into a header or a URL.
 
 use std::collections::BTreeMap;
-use std::sync::OnceLock;
 
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
-use reqwest::Url;
+use reqwest::{NoProxy, Proxy, Url};
 
 /// The first one that is set counts.
 const ENDPOINTS: [&str; 3] = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"];
@@ -18,15 +17,6 @@ const KEY_ID: &str = "AWS_ACCESS_KEY_ID";
 const SECRET: &str = "AWS_SECRET_ACCESS_KEY";
 const TOKEN_FILE: &str = "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE";
 
-static REPLACEMENT: OnceLock<Variables> = OnceLock::new();
-
-/// Makes all locations of this process use these variables `AWS_*` instead of its environment. Only the first call counts.
-///
-/// A command uses this to reach S3 as the member on its machine does.
-pub fn replace_variables(values: BTreeMap<String, String>) {
-    REPLACEMENT.get_or_init(|| Variables::new(values));
-}
-
 #[derive(Clone)]
 pub(super) struct Variables(BTreeMap<String, String>);
 
@@ -37,15 +27,6 @@ impl std::fmt::Debug for Variables {
 }
 
 impl Variables {
-    pub fn of_process() -> Variables {
-        if let Some(replacement) = REPLACEMENT.get() {
-            return replacement.clone();
-        }
-        let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
-        let all = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
-        Variables::new(all.filter(|(name, _)| name.starts_with("AWS_")).collect())
-    }
-
     /// Values often come from files, so white space around them and a byte order mark do not count.
     pub fn new(mut values: BTreeMap<String, String>) -> Variables {
         for value in values.values_mut() {
@@ -79,6 +60,26 @@ impl Variables {
                 "write {name} as https://HOST[:PORT], without credentials"
             )),
         }
+    }
+
+    /// The proxies in the usual variables. The library would take them from this process, which need not be the member.
+    pub fn proxies(&self) -> Vec<Proxy> {
+        let get = |name: &str| {
+            let value = self
+                .0
+                .get(name)
+                .or_else(|| self.0.get(&name.to_ascii_lowercase()));
+            value.map(String::as_str).filter(|value| !value.is_empty())
+        };
+        let excluded = get("NO_PROXY").and_then(NoProxy::from_string);
+        let named = [
+            get("HTTP_PROXY").map(Proxy::http),
+            get("HTTPS_PROXY").map(Proxy::https),
+            get("ALL_PROXY").map(Proxy::all),
+        ];
+        // Like the library, this ignores a malformed URL.
+        let valid = named.into_iter().flatten().flatten();
+        valid.map(|proxy| proxy.no_proxy(excluded.clone())).collect()
     }
 
     /// Errors name the variable, and never its value.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::{Memory, World};
+use crate::Liveness;
 use crate::archive::OWNER;
 
 const KEY: Option<&str> = Some("the key of both clusters");
@@ -27,6 +28,7 @@ fn successor_takes_the_location_and_old_members_are_refused() {
     let memory = Memory::default();
     assert_eq!(memory.location().owner(), Ok(None));
     let mut old = running(&memory, 1, &[], 20);
+    old.pass(4, 0);
     let stored = objects_of(&memory, 1);
 
     let new = running(&memory, 2, &[1], 20);
@@ -41,7 +43,7 @@ fn successor_takes_the_location_and_old_members_are_refused() {
     );
 
     old.start_all();
-    old.pass(20, 1);
+    old.pass(20, 0);
     assert!(old.status(2).is_refused);
     assert_eq!(objects_of(&memory, 1), stored);
     assert_eq!(memory.location().owner(), Ok(Some(2)));
@@ -97,10 +99,90 @@ fn idle_cluster_counts_as_writing_only_with_a_leader() {
         world.cluster().is_upgraded = is_quiet;
         world.cluster().has_bulletins = true;
         world.pass(60, 0);
-        let archive = world.archive();
-        assert_eq!(archive.is_written_while(|| world.pass(1, 0)), Ok(true));
+        assert_eq!(watch(&mut world), Liveness::Alive);
         world.cluster().leader = 0;
-        world.pass(5, 0);
-        assert_eq!(archive.is_written_while(|| world.pass(1, 0)), Ok(false));
+        assert_eq!(watch(&mut world), Liveness::Silent);
     }
+}
+
+fn watch(world: &mut World) -> Liveness {
+    let began = world.now;
+    let watched = world.archive().watch_writer_while(|| {
+        world.pass(1, 0);
+        Ok(world.now - began)
+    });
+    watched.unwrap()
+}
+
+/// Cluster 1, which sends few requests, and has stored all of its writes.
+fn quiet(memory: &Memory) -> World {
+    let mut world = World::new(memory, 1, KEY);
+    world.cluster().is_upgraded = true;
+    world.cluster().has_bulletins = true;
+    world.pass(20, 1);
+    world.pass(100, 0);
+    world
+}
+
+#[test]
+fn silence_of_a_location_that_refuses_writes_proves_nothing() {
+    let mut world = quiet(&Memory::default());
+    world.memory.lock().is_full = true;
+    assert_eq!(watch(&mut world), Liveness::Unprompted("full".to_owned()));
+}
+
+#[test]
+fn tip_includes_the_changes_beyond_the_head() {
+    let mut world = quiet(&Memory::default());
+    world.pass(10, 1);
+    world.pass(3, 0);
+    let tip = world.archive().tip().unwrap().unwrap();
+    assert!(world.archive().head().unwrap().unwrap().point < tip.point);
+    assert_eq!(tip.point, world.cluster().point());
+    assert_eq!((tip.term, tip.written_ms), (Some(1), Some(tip.point.wall_ms)));
+}
+
+#[test]
+fn displaced_cluster_protests_within_a_minute_and_keeps_its_backup() {
+    for case in ["idle", "busy, and nothing can be deleted", "restarted"] {
+        let memory = Memory::default();
+        let mut original = quiet(&memory);
+        memory.lock().deletions_left = case.starts_with("busy").then_some(0);
+        running(&memory, 2, &[1], 10);
+        memory.lock().deletions_left = None;
+        if case == "restarted" {
+            original.start_all();
+        }
+        original.pass(60, u64::from(case != "idle"));
+        assert!((1..=3).all(|id| original.status(id).is_refused), "{case}");
+
+        // The notice also binds the next rehearsal.
+        let mut copy = running(&memory, 3, &[2], 150);
+        let archive = copy.archive();
+        let refusal = archive.check_takeover().expect_err(case).to_string();
+        assert!(refusal.contains("from a running cluster"), "{refusal}");
+        let spared = &archive.earlier()[1];
+        assert_eq!(spared.check_takeover(), Ok(None));
+        assert!(spared.catalog().unwrap().plan_revision(15).is_ok());
+
+        assert_eq!(archive.clear_takeover(), Ok(true));
+        original.pass(60, 1);
+        copy.pass(30, 1);
+        assert!(objects_of(&memory, 1).is_empty(), "{case}");
+    }
+}
+
+#[test]
+fn minority_and_old_disks_do_not_protest_against_a_recovery() {
+    let memory = Memory::default();
+    let mut minority = quiet(&memory);
+    minority.cluster().leader = 0;
+    let successor = running(&memory, 2, &[1], 10);
+    minority.pass(60, 0);
+
+    let mut old_disks = World::new(&memory, 1, KEY);
+    old_disks.elect();
+    old_disks.pass(100, 1);
+    assert!(old_disks.status(2).is_refused);
+    assert_eq!(successor.archive().takeover(), Ok(None));
 }

@@ -204,9 +204,11 @@ impl Bases {
             duty.tip.point.index > stored.base.point.index
                 && (age >= self.shared.options.base_interval || review.is_outweighed)
         };
+        // `recover` takes a requested base for the proof that the cluster has a leader.
+        let is_requested = duty.notice.wants_base(&duty.tip) && self.shared.member.confirm().is_some();
         !duty.tip.is_whole()
             || duty.tip.ledger.is_repair_due(now_ms)
-            || duty.notice.wants_base(&duty.tip)
+            || is_requested
             || duty.tip.ledger.base.is_some_and(is_outdated)
     }
 

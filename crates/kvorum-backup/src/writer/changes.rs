@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::bulletin::{Bulletin, Bulletins, Progress};
+use super::dispute::Dispute;
 use super::heartbeats::Heartbeats;
 use super::lookout::Lookout;
 use super::pace::{BUSY_HEAD_INTERVAL, IDLE_HEAD_INTERVAL, Pace};
@@ -17,6 +18,8 @@ use crate::{Archive, Error, seal};
 const WRITE_INTERVAL: Duration = Duration::from_secs(2);
 /// How often the others read the head, unless the writer tells them.
 const READ_INTERVAL: Duration = Duration::from_secs(1);
+/// How often a quiet writer stores the head while a base is requested. `recover` makes that request to see whether the cluster lives.
+const PROMPTED_HEAD_INTERVAL: Duration = Duration::from_secs(10);
 /// A new writer raises the serial by this, beyond the heads that the old one still makes.
 const TAKEOVER_SERIALS: u64 = 1 << 20;
 /// A failing backup of this age gives up its entries in a log that has filled the disk, in ms.
@@ -38,14 +41,14 @@ pub(crate) struct Shipper {
     heartbeats: Heartbeats,
     /// Whether this member's last step as the writer had no entries to store.
     was_idle: bool,
-    /// The last tip that this cluster has made while this member ran. It is dropped once a takeover notice names it.
-    own_tip: Option<Head>,
+    dispute: Dispute,
 }
 
 impl Shipper {
     pub(crate) fn new(shared: Arc<Shared>) -> Shipper {
         Shipper {
             lookout: Lookout::new(shared.clone()),
+            dispute: Dispute::new(shared.clone()),
             shared,
             due_at: None,
             seen: None,
@@ -55,7 +58,6 @@ impl Shipper {
             has_released_log: false,
             heartbeats: Heartbeats::default(),
             was_idle: false,
-            own_tip: None,
         }
     }
 
@@ -87,7 +89,10 @@ impl Shipper {
         self.publish(&tick, result.is_ok());
         if result.is_err() {
             self.release_full_log(&tick);
-            self.report_takeover(&tick);
+        }
+        if matches!(result, Err(Error::Refused(_))) {
+            let has_diverged = self.lookout.check_history(&tick).is_err();
+            self.dispute.pursue(&tick, has_diverged);
         }
         let of_notice = self.lookout.notice_error.clone().map_or(Ok(()), Err);
         self.shared
@@ -144,6 +149,10 @@ impl Shipper {
     /// of life, so the wait for the turn does not begin again.
     fn look_before_writing(&mut self, tick: &Tick) -> Result<(), Error> {
         let writer = self.shared.tip().map(|tip| tip.writer);
+        if !self.lookout.is_own {
+            // The last writer may have stopped because the location has a new owner.
+            self.lookout.expire_owner();
+        }
         self.lookout.look(tick)?;
         if let Some(tip) = self.shared.tip().filter(|tip| Some(tip.writer) == writer) {
             self.seen = self.seen.map(|(_, since)| (Some(tip.stamp), since));
@@ -177,7 +186,9 @@ impl Shipper {
             || tip.ledger.base != stored.ledger.base
             || tip.ledger.damage != stored.ledger.damage
             || tip.ledger.mark != stored.ledger.mark;
+        let is_prompted = self.shared.state().notice.wants_base(&tip);
         let interval = match tip.point == stored.point {
+            _ if is_prompted => PROMPTED_HEAD_INTERVAL,
             true => IDLE_HEAD_INTERVAL,
             false => BUSY_HEAD_INTERVAL,
         };
@@ -297,6 +308,7 @@ impl Shipper {
             head.ledger.serial += TAKEOVER_SERIALS;
         }
         archive.put_head(&head)?;
+        self.lookout.has_uploaded = true;
         if is_first {
             // Only now: a member that cannot write must not outrank the one that can.
             self.shared
@@ -345,6 +357,7 @@ impl Shipper {
                 end: (last == point.index).then_some(point),
             };
             archive.put_entries(&changes, entries)?;
+            self.lookout.has_uploaded = true;
             self.shared.change_tip(|tip| tip.last = Some(changes));
             let mut state = self.shared.state();
             state.unread.push(changes);
@@ -398,14 +411,14 @@ impl Shipper {
         if self.lookout.stored.is_some() || tick.peers.writer().is_some() {
             self.shared.note_begun(&tick.standing);
         }
-        let mut state = self.shared.state();
         let is_writing = is_working && self.lookout.is_own && self.head_stored_at.is_some();
         let heads = tip.zip(self.lookout.stored.clone()).filter(|_| is_writing);
         if let Some((tip, _)) = &heads {
-            self.own_tip = Some(tip.clone());
+            self.dispute.settle(tip);
         } else if let Some(writer) = tick.peers.writer().filter(|_| is_working && self.may_write()) {
-            self.own_tip = Some(writer.tip.clone());
+            self.dispute.settle(&writer.tip);
         }
+        let mut state = self.shared.state();
         state.bulletin = Bulletin {
             member: tick.standing.id,
             location: self.shared.options.place(),
@@ -419,29 +432,6 @@ impl Shipper {
             }),
         };
         state.published_at = Instant::now();
-    }
-
-    /// Leaves a notice if another history has displaced this cluster. A cluster that has not written here since its start leaves
-    /// none: it may be the copy, and must not block the restores of its original.
-    fn report_takeover(&mut self, tick: &Tick) {
-        let (Some(tip), Some(archive)) = (&self.own_tip, &self.lookout.archive) else {
-            return;
-        };
-        if self.lookout.check_history(tick).is_ok() {
-            return;
-        }
-        match archive.note_takeover(tip, tick.wall_ms) {
-            Ok(()) => {
-                tracing::warn!(
-                    "left a takeover notice in {}; this cluster's backup there ends at {}",
-                    archive.location,
-                    tip.point
-                );
-                self.own_tip = None;
-            }
-            // The refusal is reported anyway, and the next tick tries again.
-            Err(error) => tracing::debug!("cannot leave a takeover notice: {error}"),
-        }
     }
 
     /// Lets the member purge a log that has filled its disk, until the next tick. Deleting and compacting do not free that space,

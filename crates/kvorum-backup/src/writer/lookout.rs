@@ -15,6 +15,8 @@ use crate::{Archive, Error, succession};
 
 /// The writer's head may be absent for this time, while members take over or a lost one is replaced.
 const SHARING_PATIENCE: Duration = Duration::from_secs(8);
+/// The owner is read within this time after an upload. A recovery that takes the location changes nothing else that a writer needs.
+const OWNER_PATIENCE: Duration = Duration::from_secs(45);
 
 pub(super) const VANISHED: &str = "its objects have vanished, or the members do not share this location; mount the same volume on all members, \
                  or begin again with `kvorum backup base LOCATION --anew`";
@@ -39,6 +41,8 @@ pub(super) struct Lookout {
     pub is_sure: bool,
     /// Whether this member has made the tip.
     pub is_own: bool,
+    /// Whether this member has stored an object since it read the owner.
+    pub has_uploaded: bool,
     pub miss: Option<Miss>,
     /// Why the notice cannot be read. That is reported, but keeps no change from being stored.
     pub notice_error: Option<Error>,
@@ -59,6 +63,7 @@ impl Lookout {
             stored: None,
             is_sure: false,
             is_own: false,
+            has_uploaded: false,
             miss: None,
             notice_error: None,
             predecessors: Vec::new(),
@@ -73,6 +78,11 @@ impl Lookout {
     pub fn expire(&mut self) {
         self.owner_read_at = None;
         self.head_read_at = None;
+    }
+
+    /// Makes the next read of the head include the owner.
+    pub fn expire_owner(&mut self) {
+        self.owner_read_at = None;
     }
 
     /// Whether a location that was refused may now be taken over. A member may learn of its recovery after its start.
@@ -106,6 +116,9 @@ impl Lookout {
     pub fn refresh(&mut self, tick: &Tick) -> Result<(), Error> {
         if let Some(writer) = tick.peers.writer().filter(|_| tick.pace == Pace::Quiet) {
             self.follow(writer);
+        }
+        if self.has_uploaded && tick.is_due(self.owner_read_at, OWNER_PATIENCE) {
+            self.expire();
         }
         let is_settled =
             self.is_sure && self.archive.is_some() && self.stored.is_some() && self.miss.is_none();
@@ -191,6 +204,7 @@ impl Lookout {
             opened => opened?,
         };
         self.owner_read_at = Some(tick.now);
+        self.has_uploaded = false;
         if let Some(archive) = &self.archive {
             // The commands of 0.3.0 write no notice. Without this object, the backup only counts as unverified.
             let verified_ms = archive.verified_ms().unwrap_or_default();
@@ -269,7 +283,7 @@ impl Lookout {
         if member.confirm().is_none() {
             return Ok(());
         }
-        let catalog = survey::catalog(archive)?;
+        let catalog = archive.recent_catalog()?;
         let Some(own) = member.confirm() else {
             return Ok(());
         };

@@ -13,8 +13,6 @@ use crate::{Archive, Catalog, Error};
 
 /// So many of the newest objects are searched for a command.
 const OBJECTS_MAX: usize = 16;
-/// They may begin so many entries before the last object that the head names.
-const ENTRIES_BEFORE_HEAD: u64 = 900;
 
 /// What the entries of one object say about their history.
 #[derive(PartialEq, Eq)]
@@ -97,20 +95,6 @@ impl Comparison<'_> {
         }
         Ok(false)
     }
-}
-
-/// Lists the bases, and the changes from shortly before the head. A whole week would delay the first write after a restart.
-pub(super) fn catalog(archive: &Archive) -> Result<Catalog, Error> {
-    let Some(head) = archive.head()? else {
-        return archive.catalog();
-    };
-    let objects = &archive.location.objects;
-    let first = head.last.map_or(head.point.index, |last| last.first);
-    let after = format!("changes/{:020}", first.saturating_sub(ENTRIES_BEFORE_HEAD));
-    let mut listing = objects.list_after(archive.cluster(), &after)?;
-    let bases = objects.list(&archive.path("bases"))?.into_iter();
-    listing.extend(bases.map(|(name, bytes)| (format!("bases/{name}"), bytes)));
-    Ok(Catalog::new(Some(head), listing))
 }
 
 /// The head from which a writer goes on; `None` if nothing can be restored and there is no head.

@@ -20,6 +20,7 @@ use serde_json::{Value, json};
 use crate::commands::restore::{self, MemberArgs, SkipArgs};
 use crate::commands::snapshot::{self, FileFormat};
 use crate::inspect::words::{count, size};
+use crate::local::borrow_s3_variables;
 use crate::{ClientArgs, Format, Output, TIMEOUT, run_client};
 
 /// List and verify the backup that members write continuously
@@ -157,6 +158,7 @@ pub(crate) fn failure(error: impl ToString) -> Failure {
 
 impl KeyArgs {
     pub(crate) fn open(&self, location: &str) -> Result<Archive, Failure> {
+        borrow_s3_variables(location);
         open_backup_reporting(location, self.backup_key_file.as_deref(), |line| {
             eprintln!("{line}")
         })
@@ -342,7 +344,9 @@ fn list(args: &SourceArgs) -> Result<(), Failure> {
 fn ask_for_base(args: &BaseArgs) -> Result<(), Failure> {
     let asked = match args.anew {
         true => {
-            Location::open(&args.source.location()?, None).and_then(|location| location.allow_new_backup())
+            let location = args.source.location()?;
+            borrow_s3_variables(&location);
+            Location::open(&location, None).and_then(|location| location.allow_new_backup())
         }
         false => args.source.open()?.ask_for_base(),
     };
@@ -424,9 +428,15 @@ fn verify_owner(args: &VerifyArgs, archive: &Archive) -> Result<(), Failure> {
             Ok(())
         })?;
     }
-    // A member that was down during a recovery still has the data of a predecessor.
-    if cluster.is_none_or(|uuid| uuid == archive.uuid() || archive.predecessors().contains(&uuid)) {
+    let Some(cluster) = cluster.filter(|uuid| *uuid != archive.uuid()) else {
         return Ok(());
+    };
+    if archive.predecessors().contains(&cluster) {
+        return Err(Failure::error(format!(
+            "the backup in {} is intact, but a recovery has taken that location from this member's cluster; if the member was down \
+             during the recovery, start it; otherwise see `kvorum doctor`",
+            archive.location()
+        )));
     }
     Err(Failure::error(format!(
         "the backup in {} is intact, but it is that of another cluster, or of this one before a restore; see `kvorum doctor`",
