@@ -3,6 +3,7 @@
 mod choice;
 
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use kvorum_cli::failure::Failure;
 use kvorum_client::TlsOptions;
@@ -12,6 +13,22 @@ use kvorum_settings::config::installed::{CONFIG_FILE, Installation};
 pub use self::choice::{complete_arguments, with_option};
 use crate::Identity;
 use crate::commands::status::host_port;
+
+/// Whether the command has read a member's settings. It must not borrow from another member on this machine then.
+static IS_LOADED: AtomicBool = AtomicBool::new(false);
+
+/// Lets a caller without S3 variables reach `location` with those of the member on this machine, if the caller may read them.
+pub(crate) fn borrow_s3_variables(location: &str) {
+    if location.starts_with("s3://")
+        && !IS_LOADED.load(Ordering::Relaxed)
+        && !kvorum_backup::has_s3_variables()
+        && let Some(installation) = Installation::find(None)
+        && let Ok(settings) = installation.load()
+        && kvorum_backup::use_member_environment(&settings.options.backup.to, settings.environment)
+    {
+        eprintln!("using the S3 variables of the member on this machine");
+    }
+}
 
 pub struct LocalMember {
     pub options: MemberOptions,
@@ -36,10 +53,8 @@ impl LocalMember {
     fn of(installation: &Installation) -> Result<LocalMember, Failure> {
         eprintln!("using the settings in {installation}");
         let settings = installation.load()?;
-        // The variables are not mixed with the caller's, whose session token would not fit the member's key.
-        if !settings.s3_variables.is_empty() {
-            kvorum_backup::replace_variables(settings.s3_variables);
-        }
+        IS_LOADED.store(true, Ordering::Relaxed);
+        kvorum_backup::use_member_environment(&settings.options.backup.to, settings.environment);
         let mut options = settings.options;
         if let Some(former) = &settings.former_data_dir {
             options.data_dir = kvorum_runtime::find_data_dir(&options, former).map_err(Failure::error)?;

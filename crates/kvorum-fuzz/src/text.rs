@@ -327,8 +327,9 @@ fn env_file_examples() -> Vec<Vec<u8>> {
     ])
 }
 
-/// The syntax of `.env`, and the variables of kvorum and of the replaced systems.
+/// The syntax of `.env` and of systemd's files, and the variables of kvorum and of the replaced systems.
 fn env_file(input: &[u8]) -> bool {
+    kvorum_settings::config::installed::environment_file::parse(&String::from_utf8_lossy(input));
     in_file(input, |path| load(None, EnvFile::Given(path), Vec::new())).is_some()
 }
 

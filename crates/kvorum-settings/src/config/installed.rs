@@ -1,16 +1,17 @@
 //! Finds the settings of the member on this machine, for commands that run beside it.
 
+pub mod environment_file;
+
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use kvorum_cli::failure::Failure;
-use kvorum_cli::text;
+use kvorum_cli::failure::{self, Failure};
 use kvorum_options::MemberOptions;
 
 use super::{Configuration, Flags, Sources, env};
-use crate::start::{EnvFile, StoreFlags, Variables, env_file};
+use crate::start::{EnvFile, StoreFlags, Variables};
 
 /// The variable that names the configuration file.
 pub const CONFIG_VARIABLE: &str = "KVORUM_CONFIG";
@@ -39,8 +40,8 @@ pub struct InstalledSettings {
     pub options: MemberOptions,
     /// The subdirectory in which an earlier systemd unit may have left the data.
     pub former_data_dir: Option<PathBuf>,
-    /// The variables `AWS_*` in the unit's file.
-    pub s3_variables: BTreeMap<String, String>,
+    /// The variables in the unit's file.
+    pub environment: BTreeMap<String, String>,
 }
 
 impl Installation {
@@ -75,11 +76,14 @@ impl Installation {
     pub fn load(&self) -> Result<InstalledSettings, Failure> {
         let mut of_unit = BTreeMap::new();
         if let Some(path) = &self.env_file {
-            let text =
-                text::read(path, "its permissions, or run this command as root").map_err(Failure::usage)?;
-            // Like systemd, this skips malformed lines.
-            let assignments = env_file::parse(&text, |_| None).variables;
-            of_unit.extend(assignments.into_iter().map(|(name, value, _)| (name, value)));
+            let bytes = std::fs::read(path).map_err(|error| {
+                Failure::usage(format!(
+                    "cannot read {}: {}; check its permissions, or run this command as root",
+                    path.display(),
+                    failure::os(&error)
+                ))
+            })?;
+            of_unit = environment_file::parse(&String::from_utf8_lossy(&bytes));
         }
 
         let mut environment = self.environment.clone();
@@ -98,11 +102,10 @@ impl Installation {
         if self.is_service && !config.origins.is_given("data-dir") {
             options.data_dir = DATA_DIR.into();
         }
-        of_unit.retain(|name, _| name.starts_with("AWS_"));
         Ok(InstalledSettings {
             options,
             former_data_dir: self.is_service.then(|| FORMER_DATA_DIR.into()),
-            s3_variables: of_unit,
+            environment: of_unit,
         })
     }
 }
