@@ -46,7 +46,7 @@ def majority_of_volumes_lost(release: Release) -> None:
 def all_volumes_lost(release: Release) -> None:
     install_and_write(release, {"jobs": {"wait": "5s"}})
     release.delete_pods(0, 1, 2, volumes=True, abruptly=True)
-    release.waits(0, "cluster found")
+    release.waits(0, "cluster bootstrap")
     # Neither an upgrade nor the way back to the revision that founded may found again.
     release.upgrade({"service": {"annotations": {"changed": "true"}}}, wait=False)
     expect(release.helm("rollback", NAME, "1").returncode != 0, "a rollback has succeeded without a cluster")

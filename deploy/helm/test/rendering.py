@@ -206,6 +206,7 @@ def _check_values_for_all_pods(api: Api) -> None:
     options = ["--namespace", NAMESPACE, "--dry-run=server", "--output=json"]
     hooks: list[Json] = json.loads(output(helm(api, "install", "all", CHART, *options, values=EVERYWHERE)))["hooks"]
     manifests = "\n---\n".join([offline, *(hook["manifest"] for hook in hooks)])
+    expect("--force" not in manifests, "a Job could bootstrap beside a backup that it cannot read")
     result = kubectl(api, "apply", "--dry-run=server", "--output=json", "--filename=-", stdin=manifests)
     expect("Warning" not in result.stderr, result.stderr)
     pods: dict[str, Json] = {}

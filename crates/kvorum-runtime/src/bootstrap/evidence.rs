@@ -130,8 +130,10 @@ pub(super) enum Backup {
     Unknown,
     /// The location is empty, or is not set.
     NotFound,
-    /// The location cannot be read. That is no evidence against a bootstrap, but the operator must know before permitting one.
+    /// The location cannot be read. With `--discover`, only an operator's force bootstraps then.
     Unreadable,
+    /// The location answers that it should be asked again.
+    Busy,
     /// The backup of the cluster with this UUID.
     Of(u128),
 }

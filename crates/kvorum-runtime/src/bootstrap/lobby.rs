@@ -158,7 +158,7 @@ impl Lobby<'_> {
         standing.has_set_aside = has_set_aside;
     }
 
-    /// Like [`Self::wait_for`], for a reason that advises `kvorum cluster found`. That command does not get this advice.
+    /// Like [`Self::wait_for`], for a reason that advises `kvorum cluster bootstrap`. That command does not get this advice.
     pub(super) fn wait_for_permission(&mut self, why: &str) {
         self.wait_for(why);
         self.desk.state().lacks_permission = true;

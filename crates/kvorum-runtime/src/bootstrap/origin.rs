@@ -40,6 +40,8 @@ pub(super) enum Obstacle {
     SetAside(Option<usize>),
     /// The backup location belongs to the cluster with this UUID.
     Backup(u128),
+    /// The backup location cannot be read, so it may belong to a cluster.
+    UnreadBackup,
     /// A peer that may know of a cluster has given no final answer yet.
     Grace,
     NotExpected,
@@ -227,6 +229,10 @@ fn earlier_data(evidence: &Evidence, elsewhere: Option<Obstacle>, peers: &[Peer]
         (None, Backup::Unknown) => Some(Step::Ask(Question::Backup)),
         (None, Backup::Of(uuid)) if peers.iter().all(|peer| peer.answer != Answer::Accepts(uuid)) => {
             Some(Step::Wait(Obstacle::Backup(uuid)))
+        }
+        (None, Backup::Busy) => Some(Step::Wait(Obstacle::UnreadBackup)),
+        (None, Backup::Unreadable) if matches!(evidence.wish, Wish::Discover(_)) => {
+            Some(Step::Wait(Obstacle::UnreadBackup))
         }
         (None, _) => None,
     }

@@ -549,7 +549,7 @@ pub(super) static TABLE: &[Setting] = &[
     optional_path!(
         "founded-file",
         "FILE",
-        "File outside data-dir in which this member remembers its cluster. Without it, bootstrapping needs `kvorum cluster found`",
+        "File outside data-dir in which this member remembers its cluster. Without it, bootstrapping needs `kvorum cluster bootstrap`",
         serve.formation.founded_file
     ),
     optional_path!(

@@ -120,7 +120,7 @@ async fn only_force_bootstraps_beside_data_that_was_set_aside() {
     let unforced = try_run(&["cluster", "found", "--wait=1s", "--endpoints", first]).await;
     assert_ne!(unforced.code, Some(0), "{unforced:?}");
 
-    operate(&cluster, "cluster found --force").await;
+    operate(&cluster, "cluster bootstrap --force").await;
     assert_eq!(cluster.check_agreement().await[0].keys, 0);
 }
 
@@ -231,7 +231,7 @@ async fn replaced_member_joins_after_damage_and_after_listening_in_vain() {
 async fn member_with_discover_gives_up_a_damaged_log_once_a_day() {
     let mut cluster = roster(3, &[]).await;
     cluster.members.iter_mut().for_each(Member::start);
-    operate(&cluster, "cluster found").await;
+    operate(&cluster, "cluster bootstrap").await;
     let former = cluster.members[2].wait_for_status().await.member_id;
     damage_last(&mut cluster, "first-rotten-value").await;
     cluster.members[2].start();

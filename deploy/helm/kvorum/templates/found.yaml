@@ -1,5 +1,6 @@
 {{- if include "kvorum.founds" . }}
 {{- $offline := include "kvorum.offline" . }}
+{{- /* The former name of `cluster bootstrap` also works in older images, and keeps an existing Job unchanged. */}}
 {{- $container := dict "root" . "name" "found" "args" (list "cluster" "found" "--wait" "1h") }}
 {{- if $offline }}
 {{- /*

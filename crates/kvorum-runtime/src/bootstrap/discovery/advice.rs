@@ -119,7 +119,7 @@ pub(in crate::bootstrap) fn advice(
         ),
         Obstacle::AllLost => format!(
             "a cluster existed, but no member has its data{}; mount the data directories again, run `kvorum recover`, or give all members a new \
-             cluster-token, and `kvorum cluster found` bootstraps a cluster {}",
+             cluster-token, and `kvorum cluster bootstrap` creates a cluster {}",
             aside::list(volume.dir())
                 .iter()
                 .map(|place| format!("; earlier data is in {}", place.display()))
@@ -128,7 +128,7 @@ pub(in crate::bootstrap) fn advice(
         ),
         Obstacle::NoPermission => format!(
             "all members are empty; if they have lost their data, mount it again, or give them a new cluster-token; `kvorum \
-             cluster found` bootstraps a cluster {}",
+             cluster bootstrap` creates a cluster {}",
             content()
         ),
         Obstacle::Founder => format!(

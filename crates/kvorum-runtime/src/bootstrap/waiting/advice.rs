@@ -1,12 +1,11 @@
 //! What a member that cannot start tells its operator: why, and what to do. No advice deletes data.
 
-use kvorum_node::discovery::Obstacle::{AllLost, NoPermission};
 use kvorum_node::shell::word;
 use kvorum_options::MemberOptions;
 
 use super::volume::Volume;
 use crate::bootstrap::discovery::{self, Discovery};
-use crate::bootstrap::evidence::{Answer, Backup, Evidence, Peer};
+use crate::bootstrap::evidence::{Answer, Evidence, Peer};
 use crate::bootstrap::initial::ASKING;
 use crate::bootstrap::join_failures::each_once;
 use crate::bootstrap::origin::{Obstacle, Refusal};
@@ -14,7 +13,7 @@ use crate::directory::{aside, refuse_any_content};
 use crate::ending::StartError;
 
 const RECOVER_OR_FORCE: &str = "start the members that have its data, or restore it with `kvorum recover`; to begin without that \
-                                data, see --force in `kvorum cluster found --help`";
+                                data, see --force in `kvorum cluster bootstrap --help`";
 
 pub(super) fn advice(
     obstacle: &Obstacle,
@@ -65,11 +64,10 @@ pub(super) fn advice(
                 .to_owned()
         }
         Obstacle::Objection(why) => why.clone(),
-        // The usual advice leads to an empty cluster, although the backup may have all the data.
-        Obstacle::Discovery(NoPermission | AllLost) if evidence.backup == Backup::Unreadable => format!(
-            "no member has data, and {} cannot be read, so it may hold a backup; repair the access to it (this member's log has the \
+        Obstacle::UnreadBackup => format!(
+            "this member is empty, and {} cannot be read, so it may hold a backup; repair the access to it (this member's log has the \
              error), and restart the members if that changes their credentials; if a cluster existed, mount its data again, \
-             or restore it with `kvorum recover`",
+             or restore it with `kvorum recover`; if none existed, see --force in `kvorum cluster bootstrap --help`",
             options.backup.to
         ),
         Obstacle::Discovery(obstacle) => {
@@ -108,7 +106,7 @@ fn about_peer(peer: &Peer, options: &MemberOptions) -> String {
         ),
         Answer::OtherCluster => format!(
             "{name} runs another cluster than these settings would bootstrap, and says: {}; this member joins that cluster once it is \
-             expected; for a new cluster, check --cluster-token and --initial-cluster, or run `kvorum cluster found --force`",
+             expected; for a new cluster, check --cluster-token and --initial-cluster, or run `kvorum cluster bootstrap --force`",
             peer.refusal
         ),
         Answer::SetAside => set_aside_at(name),

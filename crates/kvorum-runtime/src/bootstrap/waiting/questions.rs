@@ -121,6 +121,7 @@ impl Waiting<'_, '_> {
         let Some(backup) = crate::backup::configure(options)? else {
             return Ok(Backup::NotFound);
         };
+        let location = backup.location.clone();
         // The runtime would wait for a blocking task when it ends, so a location that hangs gets a thread of its own.
         let (sender, answer) = tokio::sync::oneshot::channel();
         let asking = std::thread::Builder::new().name("backup-owner".into());
@@ -134,10 +135,15 @@ impl Waiting<'_, '_> {
         };
         let found = match (owner, earlier) {
             (Ok(owner), _) => owner.map_or(Backup::NotFound, Backup::Of),
-            (Err(_), Backup::Of(_) | Backup::Unreadable) => earlier,
+            (Err(_), Backup::Unreadable) if location.is_busy() => Backup::Busy,
+            (Err(_), Backup::Of(_) | Backup::Unreadable | Backup::Busy) => earlier,
             (Err(why), Backup::Unknown | Backup::NotFound) => {
                 tracing::warn!("cannot tell whether {} holds a backup: {why}", options.backup.to);
-                Backup::Unreadable
+                if location.is_busy() {
+                    Backup::Busy
+                } else {
+                    Backup::Unreadable
+                }
             }
         };
         self.backup = Some((found, Instant::now()));

@@ -97,7 +97,7 @@ fn help_teaches_no_former_spelling_and_calls_no_snapshot_a_backup() {
         let flags = FORMER_FLAGS.map(|flag| format!("--{flag}"));
         let mut words = help.split(|c: char| !c.is_alphanumeric() && c != '-');
         assert!(!words.any(|word| flags.iter().any(|flag| flag == word)), "{help}");
-        for former in ["backup restore", "backup.snapshot", "backup.db"] {
+        for former in ["backup restore", "cluster found", "backup.snapshot", "backup.db"] {
             assert!(!help.contains(former), "{help}");
         }
     }
