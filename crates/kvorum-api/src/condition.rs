@@ -11,6 +11,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
@@ -19,6 +20,7 @@ use kvorum_model::Alarm;
 use kvorum_proto::current::finding::Severity;
 use kvorum_proto::current::{MemberCondition, MemberReport, StatusResponse};
 
+pub use self::finding::detail_about;
 pub use self::older::backup_error;
 pub use self::table::Condition;
 
@@ -63,7 +65,7 @@ pub enum Scope {
 /// All that follows from a condition.
 ///
 /// The four texts of its finding may have `{member}`, `{report}` (the member's first line about it), `{details}` (all of them),
-/// `{argument}` (the first detail, quoted for a shell), and `{backup}` (the arguments that name the member's backup).
+/// `{argument}` (the [subject](detail_about) of the first detail, quoted for a shell), and `{backup}` (the arguments that name the member's backup).
 #[derive(Clone, Copy, Debug)]
 pub struct Row {
     /// Its name on the wire and in the metric `kvorum_condition`. It must never change.
@@ -212,9 +214,13 @@ pub fn render(present: &[Present], page: &mut Exposition) {
     }
 }
 
-/// The conditions that the threads of a member have noticed.
+/// The conditions that the threads of a member have noticed, and the facts behind them that a recovery needs.
 #[derive(Debug, Default)]
-pub struct Noted(Mutex<BTreeMap<Condition, NotedCases>>);
+pub struct Noted {
+    cases: Mutex<BTreeMap<Condition, NotedCases>>,
+    is_backup_foreign: AtomicBool,
+    reserve_bytes: AtomicU64,
+}
 
 #[derive(Debug)]
 struct NotedCases {
@@ -246,7 +252,27 @@ impl Noted {
             .unwrap_or_default()
     }
 
+    /// Whether the backup location holds the backup of another cluster or history.
+    pub fn is_backup_foreign(&self) -> bool {
+        self.is_backup_foreign.load(Ordering::Relaxed)
+    }
+
+    /// Sets [`Noted::is_backup_foreign`].
+    pub fn set_backup_foreign(&self, is_foreign: bool) {
+        self.is_backup_foreign.store(is_foreign, Ordering::Relaxed);
+    }
+
+    /// The free space on the store's disk at which writes stop.
+    pub fn reserve_bytes(&self) -> u64 {
+        self.reserve_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Sets [`Noted::reserve_bytes`].
+    pub fn set_reserve_bytes(&self, bytes: u64) {
+        self.reserve_bytes.store(bytes, Ordering::Relaxed);
+    }
+
     fn all(&self) -> MutexGuard<'_, BTreeMap<Condition, NotedCases>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.cases.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -8,11 +8,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_api::activity::{BackupReport, now_ms};
-use kvorum_api::condition::{Condition, Present, backup_error};
+use kvorum_api::condition::{Condition, Present, backup_error, detail_about};
 use kvorum_api::core::conditions::Detect;
 use kvorum_api::metrics::Metrics;
 use kvorum_api::replica::handle::ReplicaHandle;
-use kvorum_backup::{Frames, Key, Lineage, Location, Mark, Member, Options, Point, Standing, Status, Writer};
+use kvorum_backup::{
+    ForeignBackup, Frames, Key, Lineage, Location, Mark, Member, Options, Point, Standing, Status, Writer,
+};
 use kvorum_model::{Content, LogEntry};
 use kvorum_mvcc::follow::preview;
 use kvorum_mvcc::{LsmStore, ReadView, Reader, StoreError, TermMark};
@@ -29,6 +31,7 @@ use crate::ending::StartError;
 use crate::inbox::{Notice, NoticeSender};
 use crate::peers::PeerNet;
 use crate::peers::bulletins::Bulletins;
+use crate::succession::history::{History, Surplus};
 use crate::succession::journal::recovery_of;
 
 /// From this feature level on, all members exchange bulletins.
@@ -71,6 +74,7 @@ pub(crate) fn configure(member: &MemberOptions) -> Result<Option<Options>, Start
 
 /// The member, as the backup sees it.
 pub(crate) struct Backed {
+    pub(crate) location: String,
     pub(crate) handle: ReplicaHandle,
     pub(crate) state: Reader<LsmStore>,
     pub(crate) log: LogReader<LogDisk>,
@@ -163,6 +167,21 @@ fn broken(status: &Status) -> Option<Present> {
 }
 
 impl Backed {
+    /// Describes a backup, unless this member has all of its writes.
+    fn missing_writes(&self, backup: &ForeignBackup) -> Option<String> {
+        let stored = History::of_backup(backup.cluster, &backup.tip?);
+        let own = History::of(&self.state.view(), self.handle.status().cluster.uuid);
+        let verdict = match stored.writes_beyond(&own) {
+            Surplus::None => return None,
+            Surplus::Some => "with writes that the cluster lacks",
+            Surplus::Unknown => "and may have writes that the cluster lacks",
+        };
+        Some(detail_about(
+            &self.location,
+            &format!("it has {stored}, {verdict}"),
+        ))
+    }
+
     pub(crate) fn start(self, options: Options, metrics: &Metrics) -> Result<RunningBackup, StartError> {
         // Until the head is read, all entries may be needed.
         self.keep_log(0);
@@ -217,6 +236,7 @@ pub(crate) fn content_of(entry: &Entry) -> Option<Content> {
 impl Member for Backed {
     fn predecessors(&self) -> Vec<u128> {
         recovery_of(&self.data_dir)
+            .filter(|recovery| !recovery.origin.leaves_backup)
             .into_iter()
             .flat_map(|recovery| recovery.replaces)
             .collect()
@@ -297,6 +317,17 @@ impl Member for Backed {
 
     fn bulletins(&self) -> Vec<Bytes> {
         self.bulletins.all()
+    }
+
+    fn note_foreign(&self, backup: Option<ForeignBackup>) {
+        let noted = self.handle.noted();
+        noted.set_backup_foreign(backup.is_some());
+        // A displaced cluster must not be advised to replace its data with that of a copy.
+        let candidate = backup.filter(|backup| !backup.is_takeover);
+        noted.set(
+            Condition::BackupAhead,
+            candidate.and_then(|backup| self.missing_writes(&backup)),
+        );
     }
 
     fn remember(&self, backup: u128) {

@@ -5,6 +5,20 @@ use kvorum_proto::current::Finding;
 
 use super::{Condition, Present, Scope};
 
+const SEPARATOR: &str = ": ";
+
+/// A detail whose subject, such as a path, is the argument of the finding's command.
+pub fn detail_about(subject: &str, remark: &str) -> String {
+    format!("{subject}{SEPARATOR}{}", remark.replace(SEPARATOR, ", "))
+}
+
+/// Members before 0.7.0 send only the subject.
+fn subject_of(detail: &str) -> &str {
+    detail
+        .rsplit_once(SEPARATOR)
+        .map_or(detail, |(subject, _)| subject)
+}
+
 impl Condition {
     /// The finding for the cases of this condition among those that `member` reports. `backup` has the arguments that name its backup.
     pub fn finding(self, member: &str, reported: &[Present], backup: &str) -> Option<Finding> {
@@ -17,7 +31,7 @@ impl Condition {
             "member" => member.to_owned(),
             "report" => first.to_string(),
             "details" => Vec::from_iter(cases.iter().map(|case| case.detail.as_str())).join("; "),
-            "argument" => word(&first.detail).to_string(),
+            "argument" => word(subject_of(&first.detail)).to_string(),
             "backup" => backup.to_owned(),
             _ => unreachable!("the row of {self:?} has the unknown placeholder `{name}`"),
         };

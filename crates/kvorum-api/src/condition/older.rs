@@ -32,6 +32,7 @@ pub(super) fn is_error(condition: Condition, occasion: Occasion) -> bool {
         Condition::NoLeader | Condition::SiteFenced | Condition::BackupDamaged | Condition::BackupRefused => {
             false
         }
+        Condition::BackupAhead => false,
         Condition::StandbyUnavailable | Condition::StandbyNotPromotable | Condition::DuplicateSite => false,
         Condition::LowDisk | Condition::NearLimit | Condition::ClientLeak => occasion == Occasion::Checkup,
         _ => true,

@@ -231,10 +231,20 @@ conditions! {
         command: "kvorum backup base {backup}",
         ..critical("backup-damaged")
     },
+    /// The location holds the backup of another cluster or history, which may have writes that this cluster lacks.
+    BackupAhead => Row {
+        alert: Some("KvorumBackupBroken"),
+        scope: Scope::Shared,
+        problem: "The cluster does not continue the backup in {details}.",
+        cause: "The members may run on old copies of their disks, or an empty cluster may have taken the place of a lost one.",
+        advice: "To get those writes back, recover from the backup on a member's machine, which sets the present data aside. If they belong to another cluster, give this one a new backup-to.",
+        command: "kvorum recover --from {argument}",
+        ..critical("backup-ahead")
+    },
     /// The location of the backup does not hold this cluster's backup.
     BackupRefused => Row {
         name: "backup-refused",
-        advice: "Repair the location, or give all members a new one. If an empty cluster has taken the place of a lost one, first run \
+        advice: "Repair the location, or give all members a new one. If it may have writes that the cluster has lost, first run \
                  `kvorum recover` on a member's machine.",
         command: "kvorum backup list {backup}",
         ..Condition::BackupDamaged.row()
@@ -345,9 +355,9 @@ conditions! {
     SetAside => Row {
         alert: None,
         reads_disk: true,
-        problem: "{member} has set data aside: {details}.",
-        cause: "It may be the only copy of some writes, so the member does not delete it.",
-        advice: "To look at it, restore it as a cluster of its own. Delete it when you no longer need it.",
+        problem: "{member} has set data aside in {details}.",
+        cause: "The member does not delete its data from before a recovery or a replacement, which can be the only copy of some writes.",
+        advice: "To read writes that the cluster lacks, restore the directory as a cluster of its own. Delete it when you no longer need them.",
         command: "kvorum restore {argument} --data-dir NEW_DIR",
         ..warning("set-aside")
     },

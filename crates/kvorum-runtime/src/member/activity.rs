@@ -9,33 +9,33 @@ use kvorum_api::core::conditions::Detect;
 use kvorum_api::core::report::Reporter;
 use kvorum_api::metrics::Metrics;
 use kvorum_api::replica::handle::ReplicaHandle;
+use kvorum_mvcc::{LsmStore, Reader};
 use kvorum_options::MemberOptions;
 use kvorum_options::etcd::{Endpoint, Listener, Serves};
 
 use crate::backup::RunningBackup;
-use crate::directory::aside;
 use crate::peers::PeerNet;
+use crate::succession::history::History;
+use crate::succession::kept;
 
 /// Detects the conditions of the peers, the data directory and the backup.
-pub(super) fn detector(options: MemberOptions, net: PeerNet, backup: Option<&RunningBackup>) -> Detect {
+pub(super) fn detector(
+    options: MemberOptions,
+    state: Reader<LsmStore>,
+    net: PeerNet,
+    backup: Option<&RunningBackup>,
+) -> Detect {
     let of_backup = backup.map(RunningBackup::detector);
     Arc::new(move |condition| match (condition, &of_backup) {
         (Condition::OtherHistory, _) => net.describe_rivals(),
-        (Condition::SetAside, _) => set_aside(&options),
+        (Condition::SetAside, _) => {
+            let view = state.view();
+            let present = History::of(&view, view.cluster().uuid);
+            kept::describe_all(&options, &present)
+        }
         (Condition::BackupDamaged | Condition::BackupRefused, Some(detect)) => detect(condition),
         _ => Vec::new(),
     })
-}
-
-/// The directories with data that was set aside.
-fn set_aside(options: &MemberOptions) -> Vec<String> {
-    let dirs = [&options.data_dir]
-        .into_iter()
-        .chain(&options.log_dir)
-        .chain(&options.store_dir);
-    dirs.flat_map(|dir| aside::list(dir))
-        .map(|dir| dir.display().to_string())
-        .collect()
 }
 
 /// Whether a client on another host is served without a certificate.

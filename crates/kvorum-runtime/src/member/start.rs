@@ -186,6 +186,7 @@ struct Wiring {
     ended: watch::Receiver<Option<End>>,
     metrics: Arc<Metrics>,
     watch: WatchHandle,
+    state: Reader<LsmStore>,
 }
 
 impl Wiring {
@@ -265,6 +266,7 @@ impl Wiring {
         );
         let runtime = runtime.clone();
         let wiring = Wiring {
+            state: replica.apply.machine().reader(),
             runtime,
             audit: audit.clone(),
             mailbox,
@@ -523,6 +525,7 @@ fn start_backup(
         return Ok(None);
     };
     let backed = Backed {
+        location: options.backup.to.clone(),
         handle: wiring.handle.clone(),
         state: replica.apply.machine().reader(),
         log: replica.log.reader(),
@@ -555,7 +558,7 @@ fn start_reports(
             handle: wiring.handle.clone(),
             audit: wiring.audit.clone(),
             quota: options.quota,
-            of_runtime: activity::detector(options.clone(), net, backup),
+            of_runtime: activity::detector(options.clone(), wiring.state.clone(), net, backup),
         },
         backup: backup.map(RunningBackup::report),
         certificates: expiry::watch(options, &wiring.metrics, &wiring.runtime),

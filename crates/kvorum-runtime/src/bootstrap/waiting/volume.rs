@@ -289,7 +289,7 @@ impl Volume {
         is_used.then(|| {
             format!(
                 "a cluster with the cluster-token `{token}` existed; mount its data again, run `kvorum recover`, or restart all members with a new token \
-                 and run `kvorum cluster found`; with the old token, old disks could run a second cluster"
+                 and run `kvorum cluster bootstrap`; with the old token, old disks could run a second cluster"
             )
         })
     }
@@ -356,7 +356,9 @@ impl Volume {
         })?;
         self.identity = None;
         self.damage = None;
-        self.stored.take();
+        if let Some(Some(stored)) = self.stored.take() {
+            stored.as_kept().record(&place);
+        }
 
         if is_spare {
             tracing::info!(
