@@ -154,6 +154,7 @@ pub(crate) async fn report_free_space(
         activity
             .disk_free_bytes
             .store(least.unwrap_or(0), Ordering::Relaxed);
+        replica.noted().set_reserve_bytes(space.reserve().bytes);
         replica.noted().set(Condition::LowDisk, warnings);
         replica.noted().set(Condition::DiskFull, space.remedy());
         *shown.lock().expect("no panic while held") = disks;

@@ -28,7 +28,7 @@ use crate::peers::dial::{Calls, await_names};
 use crate::serve::replica_runtime;
 use crate::succession::journal::{self, Journal, LOCK, VISIT};
 use crate::succession::protocol::Uuid;
-use crate::succession::switch;
+use crate::succession::{leftovers, switch};
 
 /// It is longer than the wait of a starting member, because a busy member must not pass for a lost one.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -79,6 +79,8 @@ impl Host {
                 }
                 LockError::Io(error) => unusable(error),
             })?;
+        // Their space must count as free in the survey. `create_stage` reports a stage that stays.
+        let _ = leftovers::remove_unproposed(&options);
         let visit = incarnation().map_err(|error| error.to_string())?;
         journal::write(&dir, VISIT, &visit).map_err(unusable)?;
 
@@ -214,6 +216,8 @@ impl Host {
             .and_then(|stages| stages.iter().try_for_each(std::fs::remove_dir_all))
             .and_then(|()| switch::create_stage(&self.options, successor));
         let dir = created.map_err(|error| format!("cannot create a directory for the new data: {error}"))?;
+        // A running member now watches the stage, and removes it if this command is killed. The next survey reports its silence.
+        let _ = self.ask_own(Question::Attend);
         Ok(Stage {
             dir,
             is_handed_over: false,

@@ -174,6 +174,11 @@ impl Backup {
         &self.archive
     }
 
+    /// The compressed size of the full backup from which this moment is restored.
+    pub(crate) fn base_bytes(&self) -> Result<u64, Error> {
+        Ok(self.archive.base_bytes(&self.plan)?)
+    }
+
     /// The UUID of that cluster.
     pub fn cluster(&self) -> u128 {
         self.archive.uuid()

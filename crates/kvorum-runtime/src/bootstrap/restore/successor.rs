@@ -16,8 +16,8 @@ use super::replay::Replay;
 use super::revisions::rising_bump;
 use super::saved::Saved;
 use super::state::{State, new_store};
-use super::survivor::{Survivor, copy, is_left_out};
-use super::{Backup, Error, ErrorKind, Progress, RestoreOptions, Source};
+use super::survivor::{Survivor, is_left_out};
+use super::{Backup, Error, ErrorKind, Progress, RestoreOptions, Source, working_copy};
 use crate::directory::identity::{Identity, initial_member_id};
 use crate::directory::incarnation;
 use crate::directory::moves::entries;
@@ -114,8 +114,8 @@ impl Staged {
             clear(&work)?;
             let before = look();
             let copied = std::fs::create_dir(&work)
-                .and_then(|()| copy(&parts[0], &work.join("log")))
-                .and_then(|()| copy(&parts[1], &work.join("store")));
+                .and_then(|()| working_copy::create(&parts[0], &work.join("log")))
+                .and_then(|()| working_copy::create(&parts[1], &work.join("store")));
             if before.contains(&None) || look() != before {
                 continue;
             }

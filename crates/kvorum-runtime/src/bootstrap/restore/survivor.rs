@@ -16,7 +16,7 @@ use kvorum_wal::disk::{LockError, RealDisk, RealLock, inherit_owner};
 use kvorum_wal::{Base, Disk, Recovered, SalvageError, Wal, WalError, salvage};
 
 use super::state::is_of_etcd;
-use super::{Error, ErrorKind};
+use super::{Error, ErrorKind, working_copy};
 use crate::clock;
 use crate::directory::aside;
 use crate::directory::identity::Identity;
@@ -178,7 +178,7 @@ fn lock(from: &Path) -> Result<Option<RealLock>, Error> {
 /// Copies the `log` or the `store` into `work`, and returns the path of the copy.
 fn copy_part(from: &Path, name: &str, work: &Path) -> Result<PathBuf, Error> {
     let to = work.join(name);
-    copy(&from.join(name), &to).map_err(|error| {
+    working_copy::create(&from.join(name), &to).map_err(|error| {
         let kind = match error.kind() {
             io::ErrorKind::NotFound => ErrorKind::Invalid,
             io::ErrorKind::StorageFull => ErrorKind::Target,
