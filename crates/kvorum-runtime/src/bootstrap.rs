@@ -102,7 +102,7 @@ pub(crate) fn run(
     fence(options);
 
     // What the peers say from now on may still end the member, or send it back to waiting.
-    runtime.spawn(participant.watch(member.handle.clone(), context.restart.clone()));
+    runtime.spawn(participant.watch(member.handle.clone(), member.state(), context.restart.clone()));
     if let Some(inquiry) = data.open_inquiry.filter(|_| member.is_voter()) {
         runtime.spawn(inquiry.keep_asking(member.handle.clone(), context.restart.clone()));
     }

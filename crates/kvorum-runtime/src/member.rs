@@ -26,7 +26,7 @@ use kvorum_api::metrics::Metrics;
 use kvorum_api::replica::handle::{ReplicaHandle, ReplicaPort};
 use kvorum_api::replica::watching::WatchHandle;
 use kvorum_follow::Standby;
-use kvorum_mvcc::StoreError;
+use kvorum_mvcc::{LsmStore, Reader, StoreError};
 use kvorum_node::discovery::Wanted;
 use kvorum_node::{AdminError, AdminRequest, Input};
 use kvorum_options::MemberOptions;
@@ -87,6 +87,10 @@ pub(super) struct Member {
 }
 
 impl Member {
+    pub(super) fn state(&self) -> Reader<LsmStore> {
+        self.peer_service.sender.state.clone()
+    }
+
     /// The state that all services share.
     pub(super) fn core(&self, options: &MemberOptions, jwt: Option<Arc<Jwt>>) -> Core {
         let audit = self.reporter.conditions.audit.clone();

@@ -5,7 +5,9 @@
 //! each start, with the lock of its directory.
 
 pub(crate) mod message;
+pub(crate) mod policy;
 mod steps;
+mod trial;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -16,12 +18,14 @@ use kvorum_api::audit::Audit;
 use kvorum_api::grpc::routes::RoutesBuilder;
 use kvorum_api::grpc::service::Service;
 use kvorum_api::replica::handle::ReplicaHandle;
+use kvorum_mvcc::{FEATURE_LEVEL, LsmStore, Reader};
 use kvorum_options::{InitialMember, MemberOptions};
 use kvorum_wal::RealDisk;
 use tokio::sync::Notify;
 use tonic::{Request, Response, Status};
 
-use self::message::{Addresses, Data, Question, Report, ask_all};
+use self::message::{Addresses, Data, Inspection, Question, Report, ask_all};
+use self::policy::Policy;
 pub(crate) use self::steps::Settled;
 use crate::directory::aside::is_aside;
 use crate::directory::free::Free;
@@ -29,6 +33,7 @@ use crate::directory::identity::Identity;
 use crate::directory::moves::entries;
 use crate::directory::placement::{log_dir, store_dir};
 use crate::peers::dial::Calls;
+use crate::succession::history::History;
 use crate::succession::journal::{self, Journal, PROPOSAL, Proposal, VISIT};
 use crate::succession::protocol::{Objection, Standing, Uuid};
 
@@ -47,9 +52,11 @@ pub(crate) struct Participant {
 
 #[derive(Default)]
 struct Memory {
-    running: Option<ReplicaHandle>,
+    running: Option<(ReplicaHandle, Reader<LsmStore>)>,
     /// What the files with this identity had when they were read. A start of the replica outdates it.
     stored: Option<(Identity, Data)>,
+    /// The users and settings in those files.
+    stored_policy: Option<Policy>,
     /// Whether a recovery may be under way. Otherwise, a start spends no time on reading the files twice.
     is_attending: bool,
     objection: Option<Objection>,
@@ -111,7 +118,25 @@ impl Participant {
             self.memory().is_attending = true;
             self.wake.notify_one();
         }
-        Ok(serde_json::to_vec(&self.report()?)?)
+        let mut report = self.report()?;
+        if question == Question::Inspect {
+            report.inspection = Some(Inspection {
+                policy: report.data.replica().and_then(|_| self.policy()),
+                obstacle: trial::try_setting_aside(&self.options).err(),
+            });
+        }
+        Ok(serde_json::to_vec(&report)?)
+    }
+
+    fn policy(&self) -> Option<Policy> {
+        let running = self.memory().running.clone();
+        match running {
+            Some((handle, _)) => Some(Policy::of(
+                &handle.state().auth(),
+                handle.state().cluster().settings,
+            )),
+            None => self.memory().stored_policy.clone(),
+        }
     }
 
     fn proposal(&self) -> io::Result<Option<Proposal>> {
@@ -137,7 +162,7 @@ impl Participant {
         let cluster = identity.as_ref().map_or(0, |identity| identity.cluster_uuid);
         let data = match (&running, &identity, stored) {
             (Some(_), None, _) => Data::Deleted,
-            (Some(handle), ..) => Data::of_running(handle, cluster),
+            (Some((handle, state)), ..) => Data::of_running(handle, History::of(&state.view(), cluster)),
             (None, Some(identity), Some((read, data))) if read == *identity => data,
             (None, Some(Identity { started: true, .. }), _) => Data::Unread,
             _ => Data::Empty,
@@ -153,7 +178,7 @@ impl Participant {
                 name: options.name.clone(),
                 address: options.peer_address().to_string(),
                 cluster: Some(cluster).filter(|uuid| *uuid != 0),
-                has_leader: running.is_some_and(|handle| handle.status().connected),
+                has_leader: running.is_some_and(|(handle, _)| handle.status().connected),
                 last: data
                     .replica()
                     .map(|replica| replica.dataset.last)
@@ -178,6 +203,7 @@ impl Participant {
             visit: journal::read(&options.data_dir, VISIT).unwrap_or(None),
             proposal,
             objection,
+            supported_level: FEATURE_LEVEL,
             ..Report::default()
         };
         report.peers = self.peers(&report).into_keys().collect();

@@ -2,30 +2,39 @@
 //!
 //! Until the proposal, the command writes only a stage beside the member's data. After it, the members need the command no more.
 
-mod checks;
+mod collect;
+mod decision;
+mod evidence;
 mod finish;
 mod host;
 mod owner;
 mod plan;
+mod room;
 mod source;
 mod survey;
+mod way_out;
 
+use std::fs::File;
 use std::path::Path;
 
 use kvorum_api::activity::now_ms;
 use kvorum_options::MemberOptions;
 use kvorum_options::backup::BackupMoment;
 
-use self::host::Host;
+use self::collect::WriterWatch;
+use self::decision::{location, members, sites};
+use self::evidence::{BackupWriter, Evidence, SourceState};
+use self::host::{Host, Stage};
+pub use self::plan::Consent;
 use self::plan::Plan;
+use self::room::Room;
 pub use self::source::Given;
-use self::source::Sources;
-use self::survey::{Earlier, Survey};
+use self::source::{Sources, Stored};
+use self::survey::{Presumed, Survey};
 use crate::bootstrap::discovery;
 use crate::bootstrap::restore::Progress;
+use crate::bootstrap::restore::successor::Staged;
 use crate::directory::incarnation;
-use crate::participant::short;
-use crate::succession::protocol::{Origin, Uuid};
 use crate::succession::switch;
 
 /// What the operator asks for.
@@ -37,7 +46,7 @@ pub struct Request {
     pub from: Option<Given>,
     /// The names of the members that are gone for good.
     pub lost: Vec<String>,
-    /// Accept a source of another cluster, or one that was recovered before.
+    /// Accept a source of another cluster, one that was recovered before, and the doubts of the plan.
     pub force: bool,
 }
 
@@ -62,8 +71,8 @@ pub trait Operator {
     /// Proves the role `root` to the members at these client URLs.
     fn authorize(&mut self, client_urls: Vec<String>) -> Result<(), String>;
 
-    /// Returns whether to go on. With `has_doubts`, a warning has said that a check was not possible, or that newer data exists.
-    fn confirm(&mut self, question: &str, has_doubts: bool) -> Result<bool, String>;
+    /// Returns whether to go on.
+    fn confirm(&mut self, question: &str, consent: Consent) -> Result<bool, String>;
 }
 
 /// Recovers the cluster of the member with these options. Blocks. If it runs as root, the calling thread becomes the member's user.
@@ -76,104 +85,223 @@ pub fn run(
     operator: &mut impl Operator,
 ) -> Result<(), String> {
     discovery::configure(&mut options).map_err(|error| error.to_string())?;
-    checks::settings(&options)?;
+    decision::check_settings(&options)?;
     // Root may give a snapshot that the member's user cannot read.
     let snapshot = request.from.as_ref().map_or(Ok(None), Given::open_snapshot)?;
     owner::adopt(&options.data_dir)?;
 
     let host = Host::open(options)?;
-    let survey = operator.show(|progress| Survey::take(&host, progress))?;
+    let Some(prepared) = prepare(&host, request, snapshot, operator)? else {
+        return Ok(());
+    };
+    prepared.plan.lines.iter().for_each(|line| operator.tell(line));
+    match operator.confirm(prepared.question.trim_end(), prepared.plan.consent)? {
+        true => carry_out(host, request, prepared, operator),
+        false => Ok(()),
+    }
+}
+
+/// A recovery that only lacks its confirmation. The store in `staged` is closed before its stage is removed.
+struct Prepared {
+    plan: Plan,
+    question: String,
+    presumed: Presumed,
+    sources: Sources,
+    source: SourceState,
+    staged: Staged,
+    stage: Stage,
+}
+
+fn ask_members(host: &Host, presumed: &Presumed, operator: &mut impl Operator) -> Result<Survey, String> {
+    operator.show(|progress| Survey::take(host, presumed, progress))
+}
+
+/// Shows what the members and the backup have, and chooses the source.
+fn find_sources(
+    host: &Host,
+    request: &Request,
+    operator: &mut impl Operator,
+) -> Result<(Survey, Sources), String> {
+    let options = &host.options;
+    let presumed = Presumed::of(options);
+    let mut survey = ask_members(host, &presumed, operator)?;
     survey.describe().iter().for_each(|line| operator.tell(line));
-    checks::need(&host.options, &survey, request)?;
-    checks::members(&host.options, &survey, request)?;
-    if let Some(client_urls) = checks::login(&host.options, &survey) {
-        operator.authorize(client_urls)?;
+    if decision::is_needed(&survey, request) {
+        decision::admit(options, &survey, request)?;
+        if let Some(client_urls) = decision::login(options, &survey) {
+            operator.authorize(client_urls)?;
+        }
     }
-    let successor: Uuid = incarnation().map_err(|error| error.to_string())?;
-    let mut plan = Plan::draft(&host.options, successor, &survey, request)?;
-    let sources = Sources::find(&host.options, &survey, request, &mut plan)?;
+
+    let stored = Stored::read(options);
+    if location::is_ahead(&survey, &stored.evidence) {
+        // A busy cluster has stored writes since the survey.
+        survey = ask_members(host, &presumed, operator)?;
+    }
+    if !decision::is_needed(&survey, request) {
+        return Err(decision::needless(options, &survey, &stored.evidence));
+    }
+    decision::admit(options, &survey, request)?;
+    let sources = Sources::find(options, &survey, request, stored)?;
     sources.describe().iter().for_each(|line| operator.tell(line));
+    Ok((survey, sources))
+}
 
+/// Loads the source, and collects the evidence for the plan. Returns `None` if this recovery is done already.
+fn prepare(
+    host: &Host,
+    request: &Request,
+    snapshot: Option<File>,
+    operator: &mut impl Operator,
+) -> Result<Option<Prepared>, String> {
+    let options = &host.options;
+    let (mut survey, mut sources) = find_sources(host, request, operator)?;
+    let watched = sources
+        .archive
+        .clone()
+        .filter(|_| location::must_watch(&survey, &sources.backup));
+    let watch = watched.map(WriterWatch::start);
+    let inspections = collect::inspections(host, &survey);
+    members::check_obstacles(&inspections)?;
+
+    let mut room = Room::count(
+        options,
+        &survey,
+        sources.demand(options, &survey, snapshot.as_ref())?,
+    )?;
+    let successor = incarnation().map_err(|error| error.to_string())?;
     let stage = host.create_stage(successor)?;
-    let loaded = operator.show(|progress| sources.load(&host.options, snapshot, &stage.dir, progress));
-    if loaded.is_err() && plan.keeps_own_data {
-        // The files of a member change when it has a leader again, and then that is the better explanation.
-        let latest = operator.show(|progress| Survey::take(&host, progress))?;
-        checks::need(&host.options, &latest, request)?;
+    let loaded = operator.show(|progress| {
+        room.guard(&survey, &stage.dir, progress, |progress| {
+            sources.load(options, snapshot, &stage.dir, progress)
+        })
+    });
+    if loaded.is_err() && !request.is_chosen() {
+        check_still_leaderless(host, operator)?;
     }
-    let (staged, source) = loaded?;
-    let machine = staged.machine();
-    let revision = machine.revision();
-    match survey
-        .recovered_from(machine.digest(), revision)
-        .filter(|_| !request.force)
-    {
-        Some(Earlier::Working(cluster)) => {
-            operator.tell(&format!(
-                "Cluster {} was already recovered from revision {revision} of this source, so nothing was changed. To do it again, add --force.",
-                short(cluster)
-            ));
-            return Ok(());
-        }
-        Some(Earlier::Leaderless(cluster)) => {
-            return Err(format!(
-                "cluster {} was already recovered from revision {revision} of this source, but has no leader now; start its members and \
-                 wait; if it has lost its quorum, run the command without --at and --from; to discard its later writes, add --force",
-                short(cluster)
-            ));
-        }
-        Some(Earlier::Unfinished) => plan.protect_later_writes(&survey),
-        None => {}
+    let (staged, name) = loaded?;
+    let source = sources.examine(options, &staged)?;
+    if let Some(line) = decision::repetition(&survey, request, &source)? {
+        operator.tell(&line);
+        return Ok(None);
     }
-    checks::room(&survey, &stage.dir)?;
-    checks::kinship(&host, &survey, request, &sources, &staged, &mut plan)?;
-    checks::sites(&host, &survey, &staged, &mut plan)?;
-    checks::backup_is_abandoned(&survey, request, &sources, &staged, operator)?;
-    plan.note_losses(&survey, request, &sources, &staged);
+    room.confirm(&survey, &stage.dir)?;
+    sources.reread_notice()?;
+    let backup = &sources.backup;
+    let presumed = members::presume(options, &survey, backup, &source);
+    if presumed != Presumed::of(options) {
+        survey = ask_members(host, &presumed, operator)?;
+        members::check_all_empty(&survey)?;
+        room.check_others(&survey)?;
+    }
 
-    plan.lines.iter().for_each(|line| operator.tell(line));
+    let policies = inspections
+        .into_iter()
+        .filter_map(|(name, inspection)| Some((name, inspection.policy?)));
+    let evidence = Evidence {
+        options,
+        request,
+        survey: &survey,
+        backup,
+        source: &source,
+        policies: policies.collect(),
+        old_addresses: collect::old_addresses(host, &survey, &members::unasked(&survey, &source)),
+        sites: collect::sites(host, &sites::known(&survey, &source)),
+        writer: watch.map_or(Ok(BackupWriter::Absent), |watch| {
+            await_watch(host, watch, operator)
+        })?,
+    };
+    let plan = decision::decide(&evidence, successor)?;
+    let revision = source.history.revision;
     let question = format!(
-        "Recover revision {revision} from {source}? {}",
+        "Recover revision {revision} from {name}? {}",
         survey.consequence()
     );
-    if !operator.confirm(question.trim_end(), plan.has_doubts)? {
-        return Ok(());
-    }
+    Ok(Some(Prepared {
+        plan,
+        question,
+        presumed,
+        sources,
+        source,
+        staged,
+        stage,
+    }))
+}
 
+fn await_watch(
+    host: &Host,
+    watch: WriterWatch,
+    operator: &mut impl Operator,
+) -> Result<BackupWriter, String> {
+    operator.tell("Checking that no cluster writes to the backup any more.");
+    let writer = operator.show(|progress| watch.finish(progress));
+    if matches!(writer, BackupWriter::Alive) {
+        check_still_leaderless(host, operator)?;
+    }
+    Ok(writer)
+}
+
+/// A cluster that has a leader again changes its files and its backup, and then that is the better explanation.
+fn check_still_leaderless(host: &Host, operator: &mut impl Operator) -> Result<(), String> {
+    match ask_members(host, &Presumed::of(&host.options), operator)?.has_leader() {
+        true => Err("the cluster has a leader again, so nothing was changed; see `kvorum status`, and run the command again if it is still needed".to_owned()),
+        false => Ok(()),
+    }
+}
+
+fn carry_out(
+    host: Host,
+    request: &Request,
+    prepared: Prepared,
+    operator: &mut impl Operator,
+) -> Result<(), String> {
+    let Prepared {
+        mut plan,
+        presumed,
+        mut sources,
+        source,
+        stage,
+        staged,
+        ..
+    } = prepared;
+    let options = &host.options;
     // The old cluster may have gone on while the operator was reading.
-    let latest = operator.show(|progress| Survey::take(&host, progress))?;
+    let latest = ask_members(&host, &presumed, operator)?;
     plan.check_still_valid(&latest, request)?;
+    sources.reread_notice()?;
+    location::check_still_undisputed(&latest, &sources.backup, &plan)?;
     let terms = latest
         .replicas()
         .map(|replica| replica.term)
-        .chain([machine.applied().0]);
-    plan.recovery.origin = Origin {
-        digest: machine.digest(),
-        revision,
-        // No cluster holds an election in each millisecond, so the Unix time is also above the terms of silent members.
-        term: terms.fold(now_ms(), u64::max) + 1,
-        size: survey.size,
-        predecessor: survey.clusters().pop_first().unwrap_or(machine.cluster().uuid),
-    };
-    let source_cluster = machine.cluster().uuid;
+        .chain(source.history.term);
+    // No cluster holds an election in each millisecond, so the Unix time is also above the terms of silent members.
+    plan.recovery.origin.term = terms.fold(now_ms(), u64::max) + 1;
     let newest = sources.newest_point(&latest);
     staged
         .found(
-            &host.options,
+            options,
             &stage.dir,
             &plan.recovery,
-            survey.cluster_id(&host.options),
+            latest.cluster_id(options),
             &newest,
         )
         .map_err(|error| error.to_string())?;
 
-    let store_bytes = checks::store_bytes(&stage.dir)?;
+    let store_bytes = room::store_bytes(&stage.dir)?;
     stage.hand_over();
     let outcome = operator.show(|progress| finish::propose(&host, &plan.recovery, progress))?;
     if let finish::Outcome::Withdrawn(why) = outcome {
         // The next command removes a stage that stays.
-        let _ = switch::discard_stage(&host.options, successor);
+        let _ = switch::discard_stage(options, plan.recovery.successor);
         return Err(why);
     }
-    finish::wait(host, &plan, source_cluster, store_bytes, operator)
+    finish::wait(
+        host,
+        &plan,
+        &latest,
+        request,
+        &source.history,
+        store_bytes,
+        operator,
+    )
 }

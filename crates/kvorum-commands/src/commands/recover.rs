@@ -12,7 +12,7 @@ use kvorum_cli::password::{UserArg, parse_user};
 use kvorum_cli::progress;
 use kvorum_client::proto::etcd::AuthUserListRequest;
 use kvorum_runtime::Progress;
-use kvorum_runtime::recover::{self, Given, Operator, Request};
+use kvorum_runtime::recover::{self, Consent, Given, Operator, Request};
 
 use crate::TIMEOUT;
 use crate::commands::backup::moment_of;
@@ -42,7 +42,8 @@ pub struct RecoverArgs {
     /// Members whose machines are gone for good, comma-separated. If they still run, this can cause a split brain
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     lost: Vec<String>,
-    /// Accept a source of another cluster, or one that was recovered before. With --yes, also go on if a check is not possible
+    /// Accept a source of another cluster, one that was recovered before, or a quorum at new addresses. With --yes, also go on if a
+    /// check is not possible, or if the source lacks writes
     #[arg(long)]
     force: bool,
     /// Check the source and show the plan, but change nothing
@@ -124,10 +125,13 @@ impl Operator for Terminal {
         })
     }
 
-    fn confirm(&mut self, question: &str, has_doubts: bool) -> Result<bool, String> {
+    fn confirm(&mut self, question: &str, consent: Consent) -> Result<bool, String> {
         let RecoverArgs {
             dry_run, yes, force, ..
         } = self.args;
+        if consent == Consent::Forced && !force && !dry_run {
+            return Err("nothing was changed, because of the warnings above; make sure that those members cannot run, and add --force".to_owned());
+        }
         if !dry_run && !yes && guard::can_ask() {
             let is_confirmed = block_on(guard::ask(question))?;
             return if is_confirmed {
@@ -142,7 +146,7 @@ impl Operator for Terminal {
             Ok(false)
         } else if !yes {
             Err("nothing was changed, because there is no terminal to ask on; confirm with --yes".to_owned())
-        } else if has_doubts && !force {
+        } else if consent == Consent::Informed && !force {
             Err("nothing was changed, because of the warnings above; confirm on a terminal without --yes, or add --force".to_owned())
         } else {
             Ok(true)

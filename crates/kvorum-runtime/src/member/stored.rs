@@ -1,6 +1,8 @@
 //! Reads the log and the store of a member that does not run.
 
-use kvorum_mvcc::{LsmStore, TermMark};
+use std::sync::Arc;
+
+use kvorum_mvcc::{AuthState, LsmStore, TermMark};
 use kvorum_node::NodeStatus;
 use kvorum_node::recovery::Replica;
 use kvorum_options::MemberOptions;
@@ -12,14 +14,31 @@ use crate::directory::identity::Identity;
 use crate::directory::log_disk::LogDisk;
 use crate::directory::recovery::{apply_log, recover};
 use crate::ending::StartError;
+use crate::succession::history::History;
+use crate::succession::kept::KeptData;
+use crate::succession::protocol::Position;
 
 /// What the log and the store of a member say.
 pub(crate) struct StoredReplica {
     /// Its revision includes all entries that are known to be committed.
     pub(crate) status: NodeStatus,
     pub(crate) marks: Vec<TermMark>,
+    pub(crate) history: History,
+    pub(crate) auth: Arc<AuthState>,
     /// Whether no client has stored anything here, and no other member can rely on a vote or an entry of this one.
     pub(crate) is_unused: bool,
+}
+
+impl StoredReplica {
+    pub(crate) fn as_kept(&self) -> KeptData {
+        KeptData {
+            history: self.history.clone(),
+            last: Position {
+                term: self.status.last.term,
+                index: self.status.last.index,
+            },
+        }
+    }
 }
 
 /// Calls [`recover`] with the member's settings. `boot` is the ID of this process, or 0 if the replica will not run.
@@ -64,6 +83,8 @@ pub(crate) fn read(
     let is_blank = status.revision <= 1 && auth.users().next().is_none() && auth.roles().next().is_none();
     Ok(StoredReplica {
         marks: view.term_marks().to_vec(),
+        history: History::of(&view, identity.cluster_uuid),
+        auth,
         is_unused: is_blank && (was_always_alone || is_before_first_election(&status)),
         status,
     })

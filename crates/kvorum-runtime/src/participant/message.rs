@@ -6,15 +6,18 @@ use std::time::Duration;
 
 use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_mvcc::follow::Following;
-use kvorum_mvcc::site;
+use kvorum_mvcc::{ClusterState, site};
 use kvorum_node::NodeStatus;
 use kvorum_node::discovery::{Content, Size};
 use kvorum_proto::OUTCOME;
+use kvorum_raft::Configuration;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 use tonic::{Code, Request, Response};
 
+use super::policy::Policy;
 use crate::peers::dial::{Calls, explained, reply_within, unary};
+use crate::succession::history::History;
 use crate::succession::journal::Dataset;
 use crate::succession::protocol::{Objection, Position, Role, Seat, Seats, Standing, Uuid};
 
@@ -27,6 +30,8 @@ pub(crate) enum Question {
     Report,
     /// The member also reads its files if it waits, looks for a proposal, and asks its own peers at once.
     Attend,
+    /// The report also has an [`Inspection`]. Version 0.6.0 cannot read this question.
+    Inspect,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -54,6 +59,29 @@ pub(crate) struct Report {
     pub(crate) proposal: Option<Uuid>,
     /// Why it has withdrawn its last proposal.
     pub(crate) objection: Option<Objection>,
+    /// The highest feature level of its binary; 0 from version 0.6.0.
+    #[serde(default)]
+    pub(crate) supported_level: u32,
+    pub(crate) inspection: Option<Inspection>,
+}
+
+impl Report {
+    /// Where this member has `dataset`, on its own machine.
+    pub(crate) fn dir_of(&self, dataset: &Dataset) -> String {
+        match &dataset.aside {
+            Some(aside) => format!("{}/{aside}", self.data_dir),
+            None => self.data_dir.clone(),
+        }
+    }
+}
+
+/// What only the command needs, and what would cost too much in every report.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Inspection {
+    /// It is `None` without usable data.
+    pub(crate) policy: Option<Policy>,
+    /// Why the member could not set its data aside.
+    pub(crate) obstacle: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -88,6 +116,12 @@ pub(crate) struct RunningReport {
     pub(crate) has_auth: bool,
     pub(crate) client_urls: Vec<String>,
     pub(crate) sites: SiteReport,
+    /// Whether it has found another cluster, or another history, in its backup location.
+    #[serde(default)]
+    pub(crate) has_foreign_backup: bool,
+    /// The free space on its store's disk at which it refuses writes; 0 from version 0.6.0.
+    #[serde(default)]
+    pub(crate) reserve_bytes: u64,
 }
 
 /// The place of a cluster among its sites.
@@ -119,7 +153,7 @@ impl SiteReport {
 }
 
 impl Data {
-    pub(super) fn of_running(handle: &ReplicaHandle, cluster: Uuid) -> Data {
+    pub(super) fn of_running(handle: &ReplicaHandle, history: History) -> Data {
         if handle.lost_files().is_some() {
             return Data::Deleted;
         }
@@ -136,11 +170,13 @@ impl Data {
                 .map(|record| record.client_urls.clone())
                 .unwrap_or_default(),
             sites: SiteReport::of(handle.state().following().as_deref()),
+            has_foreign_backup: handle.noted().is_backup_foreign(),
+            reserve_bytes: handle.noted().reserve_bytes(),
         };
-        Data::of(&status, cluster, Some(running))
+        Data::of(&status, history, Some(running))
     }
 
-    pub(super) fn of(status: &NodeStatus, cluster: Uuid, running: Option<RunningReport>) -> Data {
+    pub(super) fn of(status: &NodeStatus, history: History, running: Option<RunningReport>) -> Data {
         if !Content::of(status).has_state {
             return Data::Empty;
         }
@@ -150,14 +186,15 @@ impl Data {
         };
         Data::Usable(Box::new(ReplicaReport {
             dataset: Dataset {
-                cluster,
+                cluster: history.cluster,
                 last,
                 revision: status.revision,
                 aside: None,
+                history: Some(history),
             },
             term: status.term,
             feature_level: status.cluster.feature_level,
-            seats: seats(status),
+            seats: seats(&status.configuration, &status.cluster),
             size: Size::of(&status.cluster).map(Size::get),
             running,
         }))
@@ -175,12 +212,8 @@ impl Data {
     }
 }
 
-fn seats(status: &NodeStatus) -> Seats {
-    let NodeStatus {
-        configuration,
-        cluster,
-        ..
-    } = status;
+/// They are empty unless all voters have a record.
+pub(crate) fn seats(configuration: &Configuration, cluster: &ClusterState) -> Seats {
     if !configuration
         .voters
         .iter()

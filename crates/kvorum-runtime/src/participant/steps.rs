@@ -5,11 +5,13 @@ use std::time::Duration;
 
 use kvorum_api::activity::now_ms;
 use kvorum_api::replica::handle::ReplicaHandle;
+use kvorum_mvcc::{LsmStore, Reader};
 use kvorum_node::discovery::Size;
 use kvorum_node::peers::Hello;
 use tokio::runtime::Handle;
 
 use super::message::{Data, Report};
+use super::policy::Policy;
 use super::{Participant, short};
 use crate::directory::claim::Claim;
 use crate::directory::identity::Identity;
@@ -19,7 +21,7 @@ use crate::ending::{Restart, StartError};
 use crate::member::stored;
 use crate::succession::journal::{self, ATTEND, Dataset, Journal, PROPOSAL};
 use crate::succession::protocol::{Objection, Recovery, Standing, Step, Uuid, next};
-use crate::succession::switch;
+use crate::succession::{kept, leftovers, switch};
 
 /// The pause between two surveys of a running member without a leader.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -51,12 +53,12 @@ impl Drop for Shown {
 
 impl Participant {
     /// Restarts the running member when it has to stop for a recovery.
-    pub(crate) async fn watch(self, handle: ReplicaHandle, restart: Restart) {
+    pub(crate) async fn watch(self, handle: ReplicaHandle, state: Reader<LsmStore>, restart: Restart) {
         if !Participant::is_offered(&self.options) {
             return;
         }
         self.memory().stored = None;
-        self.memory().running = Some(handle.clone());
+        self.memory().running = Some((handle.clone(), state));
         let _shown = Shown(self.clone());
         // A member that has just joined may not know how its cluster came about, so it looks until it is in contact with a leader.
         let mut is_due = true;
@@ -64,7 +66,9 @@ impl Participant {
             let status = handle.status();
             let lacks_size = self.options.formation.discover.is_some() && Size::of(&status.cluster).is_none();
             let is_unsettled = !status.connected || lacks_size;
+            let mut has_stage = false;
             if is_due || is_unsettled {
+                has_stage = self.on_disk(|this| Ok(this.sweep())).await.unwrap_or(false);
                 match self.must_stop(&handle).await {
                     Ok(true) => break,
                     Ok(false) => {}
@@ -74,10 +78,18 @@ impl Participant {
             is_due = tokio::select! {
                 biased;
                 () = self.wake.notified() => true,
-                () = crate::clock::next_tick(self.options.pace().of(PAUSE)) => is_unsettled,
+                () = crate::clock::next_tick(self.options.pace().of(PAUSE)) => is_unsettled || has_stage,
             };
         }
         restart.request("the cluster is being recovered");
+    }
+
+    /// See [`leftovers::sweep`]. A stage that stays only takes space, so an error does not stop the member.
+    fn sweep(&self) -> bool {
+        leftovers::sweep(&self.options).unwrap_or_else(|error| {
+            tracing::debug!("cannot remove what a recovery has left: {error}");
+            false
+        })
     }
 
     async fn must_stop(&self, handle: &ReplicaHandle) -> io::Result<bool> {
@@ -127,6 +139,7 @@ impl Participant {
         if journal.drop_outdated(identity.as_ref()) {
             journal.store(dir)?;
         }
+        self.sweep();
         let record = &journal.record;
         let was_asked = std::mem::take(&mut self.memory().is_attending);
         let mark = journal::path(dir, ATTEND);
@@ -185,7 +198,10 @@ impl Participant {
             return;
         }
         let data = match stored::read(&self.options, identity, claim) {
-            Ok(stored) => Data::of(&stored.status, identity.cluster_uuid, None),
+            Ok(stored) => {
+                self.memory().stored_policy = Some(Policy::of(&stored.auth, stored.status.cluster.settings));
+                Data::of(&stored.status, stored.history, None)
+            }
             Err(error) => Data::Unreadable(error.to_string()),
         };
         self.memory().stored = Some((identity.clone(), data));
@@ -210,6 +226,9 @@ impl Participant {
             Step::Switch(recovery) => switch::run(&self.options, recovery)?,
             Step::Withdraw(successor, objection) => self.end_proposal(*successor, objection.clone())?,
             _ => {}
+        }
+        if matches!(step, Step::Switch(_)) {
+            kept::record_from_journal(&self.options.data_dir)?;
         }
         self.note(own, step)?;
         match step {

@@ -5,14 +5,16 @@ use std::time::{Duration, Instant};
 use kvorum_api::activity::now_ms;
 use kvorum_node::shell::word;
 
-use super::Operator;
+use super::decision::losses::ways_back;
 use super::host::{Host, pause};
 use super::plan::{Plan, later_writes, withdrawn};
 use super::source;
-use super::survey::list;
+use super::survey::{Survey, list};
+use super::{Operator, Request};
 use crate::bootstrap::restore::Progress;
 use crate::participant::message::{Addresses, Question, Report};
 use crate::participant::short;
+use crate::succession::history::{History, Surplus};
 use crate::succession::journal::{self, PROPOSAL, Proposal};
 use crate::succession::protocol::{Objection, Recovery, Role, Uuid};
 
@@ -82,11 +84,13 @@ pub(super) fn propose(host: &Host, recovery: &Recovery, progress: Progress<'_>) 
     ))
 }
 
-/// Waits until the members vote and the first full backup is stored. `source` is the cluster of the recovered state.
+/// Waits until the members vote and the first full backup is stored. `before` is the last survey of the old cluster.
 pub(super) fn wait(
     host: Host,
     plan: &Plan,
-    source: Uuid,
+    before: &Survey,
+    request: &Request,
+    source: &History,
     store_bytes: u64,
     operator: &mut impl Operator,
 ) -> Result<(), String> {
@@ -94,7 +98,7 @@ pub(super) fn wait(
     let revision = recovery.origin.revision;
     if host.is_stopped() {
         let reports: Vec<Report> = host.ask_own(Question::Report).into_iter().collect();
-        tell_way_back(&host, plan, &reports, source, operator);
+        tell_way_back(&host, before, request, source, &reports, operator);
         operator.tell(&format!(
             "Revision {revision} is in place, but {} is stopped. Start it to finish the recovery.",
             recovery.host
@@ -105,7 +109,7 @@ pub(super) fn wait(
     let timeout = STEP_TIMEOUT + Duration::from_secs(store_bytes / BYTES_PER_SECOND_MIN);
     let reports =
         operator.show(|progress| wait_for_members(&host, recovery, store_bytes, timeout, progress))?;
-    tell_way_back(&host, plan, &reports, source, operator);
+    tell_way_back(&host, before, request, source, &reports, operator);
     if plan.keeps_backup {
         operator.show(|progress| wait_for_backup(&host, recovery.successor, timeout, progress))?;
     } else if !host.options.backup.to.is_empty() {
@@ -208,46 +212,50 @@ fn wait_for_backup(
     )
 }
 
-/// Names the newest data that was set aside. Of equal ones, it is that of the host.
-fn tell_way_back(host: &Host, plan: &Plan, reports: &[Report], source: Uuid, operator: &mut impl Operator) {
-    let kept = reports
-        .iter()
-        .filter_map(|report| Some((report, report.kept.as_ref()?)));
-    let newest = kept.max_by_key(|(report, kept)| {
-        (
-            kept.last,
-            kept.revision,
-            report.standing.name == host.options.name,
-        )
-    });
-    let Some((report, kept)) = newest else { return };
-    let discarded = kept.revision - plan.recovery.origin.revision;
-    if plan.keeps_own_data && discarded <= 0 {
-        // That is the recovered state itself.
-        return;
-    }
-    // A stopped host may have missed writes, and the others set their data aside only after its start.
-    if kept.cluster == source && discarded > 0 && !host.is_stopped() {
-        operator.tell(&format!("Discarded {}.", later_writes(discarded)));
-    }
-    let dir = format!(
-        "{}/{}",
-        report.data_dir,
-        kept.aside.as_deref().unwrap_or_default()
-    );
-    let config = match operator.config() {
-        Some(file) if report.standing.name == host.options.name => {
-            format!(" --config {}", word(&file.to_string_lossy()))
+fn tell_way_back(
+    host: &Host,
+    before: &Survey,
+    request: &Request,
+    source: &History,
+    reports: &[Report],
+    operator: &mut impl Operator,
+) {
+    let mut ways = ways_back(before, request, source, reports);
+    if host.is_stopped() {
+        // The host may have missed writes, and the others may set their data aside only after its start.
+        if let Some((name, newest)) = before.newest().filter(|(name, _)| *name != host.options.name) {
+            let newest = newest.known_history();
+            if newest.writes_beyond(source) != Surplus::None {
+                ways.retain(|(_, kept)| kept.known_history().writes_beyond(&newest) != Surplus::None);
+                operator.tell(&format!(
+                    "To go back to the newest data, use the directory that {name} sets aside; `kvorum doctor` names it."
+                ));
+            }
         }
-        Some(_) => " --config FILE".to_owned(),
-        None => String::new(),
-    };
-    operator.tell(&format!(
-        "To go back to revision {}, run `kvorum recover --from {}{config}` on the machine of {}.",
-        kept.revision,
-        word(&dir),
-        report.standing.name
-    ));
+    } else {
+        let counts = ways
+            .iter()
+            .filter_map(|(_, kept)| kept.known_history().writes_since(source));
+        if let Some(count) = counts.max().filter(|count| *count > 0) {
+            operator.tell(&format!("Discarded {}.", later_writes(count)));
+        }
+    }
+
+    for (report, kept) in ways {
+        let name = &report.standing.name;
+        let config = match operator.config() {
+            Some(file) if *name == host.options.name => {
+                format!(" --config {}", word(&file.to_string_lossy()))
+            }
+            Some(_) => " --config FILE".to_owned(),
+            None => String::new(),
+        };
+        operator.tell(&format!(
+            "To go back to revision {}, run `kvorum recover --from {}{config}` on the machine of {name}.",
+            kept.revision,
+            word(&report.dir_of(kept))
+        ));
+    }
 }
 
 #[cfg(test)]

@@ -1,24 +1,28 @@
 //! The recovery that the operator is asked to confirm, and what the operator must know about it.
 
-use kvorum_mvcc::FEATURE_LEVEL;
 use kvorum_options::MemberOptions;
 
 use super::Request;
-use super::source::Sources;
 use super::survey::{Survey, list};
-use crate::bootstrap::restore::successor::Staged;
-use crate::participant::message::Data;
 use crate::succession::protocol::{self, Objection, Recovery, Refusal, Role, Standing, Uuid, check_majority};
+
+/// What the operator must do to accept a plan.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Consent {
+    /// Answer the question, or give `--yes`.
+    Plain,
+    /// A warning names a risk that a script cannot have foreseen, so `--yes` counts only with `--force`.
+    Informed,
+    /// The recovery may cause a split brain, so it needs `--force` on a terminal too.
+    Forced,
+}
 
 pub(super) struct Plan {
     pub(super) recovery: Recovery,
     pub(super) lines: Vec<String>,
-    /// Whether a line names a risk that a script cannot have foreseen.
-    pub(super) has_doubts: bool,
-    /// Whether the successor takes over the location of the backup.
+    pub(super) consent: Consent,
+    /// Whether the successor is expected to store its first full backup in the old location at once.
     pub(super) keeps_backup: bool,
-    /// Whether the source is the newest data of the host, present or set aside.
-    pub(super) keeps_own_data: bool,
 }
 
 impl Plan {
@@ -41,9 +45,8 @@ impl Plan {
         let mut plan = Plan {
             recovery,
             lines: Vec::new(),
-            has_doubts: false,
+            consent: Consent::Plain,
             keeps_backup: false,
-            keeps_own_data: false,
         };
         if !request.lost.is_empty() {
             plan.warn(&format!(
@@ -81,76 +84,20 @@ impl Plan {
     }
 
     pub(super) fn warn(&mut self, warning: &str) {
-        self.lines.push(format!("warning: {warning}"));
+        let line = format!("warning: {warning}");
+        if !self.lines.contains(&line) {
+            self.lines.push(line);
+        }
     }
 
     pub(super) fn doubt(&mut self, warning: &str) {
         self.warn(warning);
-        self.has_doubts = true;
+        self.consent = self.consent.max(Consent::Informed);
     }
 
-    pub(super) fn note_losses(
-        &mut self,
-        survey: &Survey,
-        request: &Request,
-        sources: &Sources,
-        staged: &Staged,
-    ) {
-        staged.notes.iter().for_each(|note| self.warn(note));
-        let source = staged.machine().cluster();
-        let revision = staged.machine().revision();
-        if let Some(point) = staged.point.filter(|_| request.is_chosen()) {
-            self.lines.push(format!("The point in time is {point}."));
-        }
-
-        let of_members = survey.newest().map(|(_, dataset)| dataset.revision);
-        let of_backup = sources.backed_up.map(|point| point.revision);
-        // A backup that ends with the source loses nothing.
-        let newest = of_members
-            .max(of_backup.filter(|last| *last != revision))
-            .unwrap_or(revision);
-        let backed_up = sources.archive.as_ref().map(|archive| archive.uuid());
-        let mut clusters = survey
-            .newest()
-            .map(|(_, dataset)| dataset.cluster)
-            .into_iter()
-            .chain(backed_up);
-        if newest > revision && !request.is_chosen() {
-            self.doubt(&format!(
-                "the cluster had reached revision {newest}, but the source leads only to revision {revision}"
-            ));
-        } else if request.is_chosen() && clusters.any(|cluster| cluster != source.uuid) {
-            // Revisions jump between clusters, so their difference counts no writes.
-            self.lines.push(format!(
-                "All writes that the source lacks are discarded, up to revision {newest}."
-            ));
-        } else if newest > revision {
-            self.lines.push(format!(
-                "This discards {}, up to revision {newest}.",
-                later_writes(newest - revision)
-            ));
-        }
-
-        // Finishing a recovery takes its source again. Other data from before it would undo that recovery, or the writes since.
-        let is_resumed = survey
-            .decisions()
-            .any(|decided| decided.origin.revision == revision)
-            && survey
-                .reports
-                .iter()
-                .all(|report| !matches!(report.data, Data::Unreadable(_)));
-        if survey.is_replaced(source.uuid) && !request.is_chosen() && !is_resumed {
-            self.doubt("the source is from before the last recovery, and undoes it; --at or --from chooses another state");
-        }
-
-        let level = survey
-            .replicas()
-            .map(|replica| replica.feature_level)
-            .max()
-            .unwrap_or(source.feature_level);
-        if level < FEATURE_LEVEL {
-            self.warn("the recovery finishes the upgrade, so members can no longer roll back to the previous version");
-        }
+    pub(super) fn require_force(&mut self, warning: &str) {
+        self.warn(warning);
+        self.consent = Consent::Forced;
     }
 
     /// Fails if the members would not agree, so that none of them stops in vain.

@@ -1,20 +1,26 @@
 //! Chooses the source of a recovery, and reads it.
 
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use kvorum_api::activity::now_ms;
-use kvorum_backup::{Archive, Point};
+use kvorum_backup::{Archive, Location, Point};
+use kvorum_node::discovery::Size;
 use kvorum_options::MemberOptions;
 use kvorum_options::backup::BackupMoment;
+use kvorum_raft::Configuration;
 
-use super::Request;
-use super::plan::Plan;
-use super::survey::{Survey, list};
+use super::evidence::{FoundBackup, OwnBackup, SourceState};
+use super::room::Demand;
+use super::survey::Survey;
+use super::{Request, way_out};
 use crate::bootstrap::restore::successor::Staged;
-use crate::bootstrap::restore::{Backup, Progress, Source, open_backup_reporting};
+use crate::bootstrap::restore::{Backup, Error, ErrorKind, Progress, Source, open_backup_reporting};
+use crate::directory::placement::{log_dir, store_dir};
 use crate::participant::configured;
+use crate::participant::message::{SiteReport, seats};
+use crate::participant::policy::Policy;
+use crate::succession::history::History;
 use crate::succession::journal::Dataset;
 
 /// A source that the operator names.
@@ -47,11 +53,73 @@ enum Choice {
     Nothing(String),
 }
 
+/// The backup in the location of the host's settings.
+pub(super) struct Stored {
+    pub(super) evidence: OwnBackup,
+    archive: Result<Archive, String>,
+    newest: Result<Backup, String>,
+}
+
+impl Stored {
+    /// It writes nothing to the location.
+    pub(super) fn read(options: &MemberOptions) -> Stored {
+        let location = &options.backup.to;
+        if location.is_empty() {
+            return Stored::unusable(
+                OwnBackup::NotConfigured,
+                "this member has no backup-to".to_owned(),
+            );
+        }
+        open(options, location)
+            .and_then(Stored::of)
+            .unwrap_or_else(|error| {
+                let is_empty = !matches!(error.kind(), ErrorKind::Unavailable)
+                    && Location::open(location, None).and_then(|location| location.owner()) == Ok(None);
+                let evidence = if is_empty {
+                    OwnBackup::Empty
+                } else {
+                    OwnBackup::Unreadable
+                };
+                Stored::unusable(evidence, error.to_string())
+            })
+    }
+
+    fn of(archive: Archive) -> Result<Stored, Error> {
+        let newest = moment(&archive, BackupMoment::Newest);
+        let mut history = history_of(&archive)?;
+        // Until a successor has stored something, the newest state is that of its predecessor.
+        if let (None, Ok(backup)) = (&history, &newest) {
+            history = history_of(backup.archive())?;
+        }
+        let found = FoundBackup {
+            owner: archive.uuid(),
+            predecessors: archive.predecessors(),
+            history,
+            is_restorable: newest.is_ok(),
+            takeover: archive.takeover()?,
+        };
+        Ok(Stored {
+            evidence: OwnBackup::Found(found.into()),
+            archive: Ok(archive),
+            newest,
+        })
+    }
+
+    fn unusable(evidence: OwnBackup, why: String) -> Stored {
+        Stored {
+            evidence,
+            archive: Err(why.clone()),
+            newest: Err(why),
+        }
+    }
+}
+
 pub(super) struct Sources {
-    /// The backup in the location of the settings, if it is not known to be that of another cluster.
+    pub(super) backup: OwnBackup,
+    /// That backup, if it is not known to be that of another cluster.
     pub(super) archive: Option<Archive>,
     /// The newest state that this backup knows of.
-    pub(super) backed_up: Option<Point>,
+    backed_up: Option<Point>,
     row: Option<String>,
     choice: Choice,
 }
@@ -61,37 +129,36 @@ impl Sources {
         options: &MemberOptions,
         survey: &Survey,
         request: &Request,
-        plan: &mut Plan,
+        mut stored: Stored,
     ) -> Result<Sources, String> {
-        let archive = match options.backup.to.as_str() {
-            "" => Err("this member has no backup-to".to_owned()),
-            location => open(options, location).and_then(|archive| own(archive, survey, plan)),
-        };
-        let newest = archive
-            .clone()
-            .and_then(|archive| moment(&archive, BackupMoment::Newest));
+        if stored.archive.is_ok() && stored.evidence.related(survey).is_none() {
+            let why = format!("{} holds the backup of another cluster", options.backup.to);
+            stored = Stored::unusable(stored.evidence, why);
+        }
+        let Stored {
+            evidence,
+            archive,
+            newest,
+        } = stored;
         let backed_up = newest.as_ref().ok().map(Backup::newest);
-        let has_backup = !options.backup.to.is_empty();
-        let state = match &newest {
-            Ok(backup) => format!("has {}", backup.newest()),
-            Err(why) => format!("cannot be used: {why}"),
+        let state = match (&newest, evidence.found().and_then(|found| found.history.as_ref())) {
+            (Ok(_), Some(history)) => format!("has {history}"),
+            (Ok(backup), None) => format!("has {}", backup.newest()),
+            (Err(_), _) if request.from.is_some() && matches!(evidence, OwnBackup::Empty) => {
+                "is empty".to_owned()
+            }
+            (Err(why), _) => format!("cannot be used: {why}"),
         };
-        if has_backup && newest.is_err() && !request.is_chosen() {
-            plan.doubt("the backup cannot be used, and may have newer writes than the members");
-        }
-        if !request.is_chosen() {
-            doubt_other_backups(options, survey, plan);
-        }
-        if has_backup && archive.is_err() && !request.lost.is_empty() {
-            plan.doubt("without the backup, nothing shows whether the lost members still run");
-        }
 
         let at = request.at.unwrap_or(BackupMoment::Newest);
         let is_own = |path: &Path| path.canonicalize().ok() == options.data_dir.canonicalize().ok();
         let choice = match &request.from {
             Some(Given::Path(path)) if is_own(path) => Choice::Own,
             Some(Given::Path(path)) => Choice::Path(path.clone()),
-            Some(Given::Location(location)) => Choice::Backup(moment(&open(options, location)?, at)?.into()),
+            Some(Given::Location(location)) => {
+                let named = open(options, location).map_err(|error| error.to_string())?;
+                Choice::Backup(moment(&named, at)?.into())
+            }
             None if request.at.is_some() => {
                 let archive = archive
                     .as_ref()
@@ -100,24 +167,12 @@ impl Sources {
             }
             None => choose_newest(options, survey, newest),
         };
-        plan.keeps_own_data = matches!(
-            (&choice, &request.from),
-            (Choice::Own, _) | (Choice::Path(_), None)
-        );
-        if let Choice::Backup(backup) = &choice {
-            backup.notes().iter().for_each(|note| plan.warn(note));
-            // One of the notes names both histories.
-            plan.has_doubts |= backup
-                .archive()
-                .takeover()
-                .map_err(|error| error.to_string())?
-                .is_some();
-        }
         // The backup of another cluster can be used after all, if the operator names it.
         let is_named =
             matches!(&request.from, Some(Given::Location(location)) if *location == options.backup.to);
-        let has_row = has_backup && (archive.is_ok() || !is_named);
+        let has_row = !options.backup.to.is_empty() && (archive.is_ok() || !is_named);
         Ok(Sources {
+            backup: evidence,
             archive: archive.ok(),
             backed_up,
             row: has_row.then(|| survey.row("backup", &state)),
@@ -128,6 +183,46 @@ impl Sources {
     /// The line of the backup in the table of members.
     pub(super) fn describe(&self) -> Option<&str> {
         self.row.as_deref()
+    }
+
+    /// The space that the source takes. Fails if this machine has no source, so call it before [`Sources::load`].
+    pub(super) fn demand(
+        &self,
+        options: &MemberOptions,
+        survey: &Survey,
+        snapshot: Option<&File>,
+    ) -> Result<Demand, String> {
+        match &self.choice {
+            Choice::Backup(backup) => Ok(Demand {
+                store_bytes: backup.base_bytes().map_err(|error| error.to_string())?,
+                ..Demand::default()
+            }),
+            Choice::Own => Ok(Demand::of_directory(
+                &options.data_dir,
+                &log_dir(options),
+                &store_dir(options),
+            )),
+            Choice::Path(path) => Ok(match snapshot {
+                Some(file) => Demand::of_snapshot(file),
+                None => Demand::of_directory(path, &path.join("log"), &path.join("store")),
+            }),
+            Choice::Elsewhere(name) => Err(format!(
+                "{name} has the newest data; run `kvorum recover` on the machine of {name}"
+            )),
+            // The package installs such settings on a workstation, too.
+            Choice::Nothing(_) if options.backup.to.is_empty() && configured(options, None).len() <= 1 => {
+                Err(format!(
+                    "these settings name only {}, which has neither usable data nor a backup; to recover another cluster, run the \
+                     command on the machine of one of its members; otherwise, {}",
+                    options.name,
+                    way_out::without_source(survey)
+                ))
+            }
+            Choice::Nothing(why) => Err(format!(
+                "no member has usable data, and no backup can be used: {why}; {}",
+                way_out::without_source(survey)
+            )),
+        }
     }
 
     /// Reads the source into the stage. Also returns its name for the question.
@@ -157,28 +252,59 @@ impl Sources {
                     path.display().to_string(),
                 )
             }
-            Choice::Elsewhere(name) => {
-                return Err(format!(
-                    "{name} has the newest data; run `kvorum recover` on the machine of {name}"
-                ));
-            }
-            // The package installs such settings on a workstation, too.
-            Choice::Nothing(_) if options.backup.to.is_empty() && configured(options, None).len() <= 1 => {
-                return Err(format!(
-                    "these settings name only {}, which has neither usable data nor a backup; to recover another cluster, run the \
-                     command on the machine of one of its members; otherwise, name a backup or a snapshot with --from",
-                    options.name
-                ));
-            }
-            Choice::Nothing(why) => {
-                return Err(format!(
-                    "no member has usable data, and no backup can be used: {why}; name a backup or a snapshot with --from"
-                ));
-            }
+            Choice::Elsewhere(_) | Choice::Nothing(_) => unreachable!("`demand` has refused this choice"),
         };
-        let staged = loaded
-            .map_err(|error| format!("cannot recover from {name}, and nothing was changed: {error}"))?;
+        let staged = loaded.map_err(|error| {
+            let failure = format!("cannot recover from {name}, and nothing was changed: {error}");
+            match (&self.choice, error.kind()) {
+                (Choice::Own, ErrorKind::Damaged) => {
+                    format!("{failure}; {}", way_out::of_damaged_host(options))
+                }
+                _ => failure,
+            }
+        })?;
         Ok((staged, name))
+    }
+
+    /// The first write of a copy provokes its original's takeover notice, so that often appears while the command runs.
+    pub(super) fn reread_notice(&mut self) -> Result<(), String> {
+        if let (OwnBackup::Found(found), Some(archive)) = (&mut self.backup, &self.archive) {
+            found.takeover = archive.takeover().map_err(|error| {
+                format!(
+                    "cannot read {} any more, so nothing was changed: {error}",
+                    archive.location()
+                )
+            })?;
+        }
+        Ok(())
+    }
+
+    /// What the loaded source has.
+    pub(super) fn examine(&self, options: &MemberOptions, staged: &Staged) -> Result<SourceState, String> {
+        let machine = staged.machine();
+        let view = machine.reader().view();
+        let cluster = machine.cluster();
+        // A snapshot in etcd's format has no configuration.
+        let configuration = Configuration::decode(&machine.configuration()).unwrap_or_default();
+        let mut state = SourceState {
+            history: History::of(&view, cluster.uuid),
+            digest: machine.digest(),
+            feature_level: cluster.feature_level,
+            policy: Policy::of(&view.auth(), cluster.settings),
+            seats: seats(&configuration, &cluster),
+            size: Size::of(&cluster).map(Size::get),
+            sites: SiteReport::of(view.following().as_deref()),
+            point: staged.point,
+            notes: staged.notes.clone(),
+            ..SourceState::default()
+        };
+        if let Choice::Backup(backup) = &self.choice {
+            let archive = backup.archive();
+            state.is_from_own_backup = archive.location().to_string() == options.backup.to;
+            state.takeover = archive.takeover().map_err(|error| error.to_string())?;
+            state.notes.extend_from_slice(backup.notes());
+        }
+        Ok(state)
     }
 
     /// The highest revision that a client is known to have seen, and its time.
@@ -203,52 +329,18 @@ impl Sources {
     }
 }
 
-pub(super) fn open(options: &MemberOptions, location: &str) -> Result<Archive, String> {
+pub(super) fn open(options: &MemberOptions, location: &str) -> Result<Archive, Error> {
     let opened = open_backup_reporting(location, options.backup.key_file.as_deref(), |line| {
         eprintln!("{line}")
     });
-    let mut archive = opened.map_err(|error| error.to_string())?;
+    let mut archive = opened?;
     // A takeover notice becomes a part of the plan.
     archive.accept_stored_history();
     Ok(archive)
 }
 
-/// The clusters whose backups are in a location.
-pub(super) fn clusters_in(archive: &Archive) -> Vec<u128> {
-    [vec![archive.uuid()], archive.predecessors()].concat()
-}
-
-/// Only the location in the host's settings is read, because another may need the keys or the mounts of its members.
-fn doubt_other_backups(options: &MemberOptions, survey: &Survey, plan: &mut Plan) {
-    let own = options.backup.to.trim_end_matches('/');
-    let mut members_by_location: BTreeMap<&str, Vec<&String>> = BTreeMap::new();
-    for report in &survey.reports {
-        let location = report.backup_to.trim_end_matches('/');
-        if !location.is_empty() && location != own {
-            let members = members_by_location.entry(location).or_default();
-            members.push(&report.standing.name);
-        }
-    }
-    for (location, members) in members_by_location {
-        plan.doubt(&format!(
-            "the backup of {} in {location} is not in this member's settings, and may have newer writes; run \
-             `kvorum recover` on one of those machines, or give all members the same backup-to",
-            list(members)
-        ));
-    }
-}
-
-fn own(archive: Archive, survey: &Survey, plan: &Plan) -> Result<Archive, String> {
-    let is_related = clusters_in(&archive)
-        .iter()
-        .any(|cluster| plan.recovery.replaces.contains(cluster));
-    match is_related || survey.clusters().is_empty() {
-        true => Ok(archive),
-        false => Err(format!(
-            "{} holds the backup of another cluster",
-            archive.location()
-        )),
-    }
+fn history_of(archive: &Archive) -> Result<Option<History>, Error> {
+    Ok(archive.tip()?.map(|tip| History::of_backup(archive.uuid(), &tip)))
 }
 
 fn moment(archive: &Archive, at: BackupMoment) -> Result<Backup, String> {
@@ -279,7 +371,8 @@ fn choose_newest(options: &MemberOptions, survey: &Survey, backup: Result<Backup
 fn is_newer(dataset: &Dataset, backup: &Backup, survey: &Survey) -> bool {
     let point = backup.newest();
     if dataset.cluster != backup.cluster() {
-        return survey.is_replaced(backup.cluster()) && dataset.revision > point.revision;
+        // Each successor begins with a term above those of the clusters that it replaces.
+        return survey.is_replaced(backup.cluster()) && Some(dataset.last.term) > backup.term();
     }
     dataset.last.index > point.index && Some(dataset.last.term) >= backup.term()
 }

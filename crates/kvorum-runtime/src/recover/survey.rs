@@ -25,6 +25,27 @@ pub(super) struct Survey {
     pub(super) seats: Seats,
     /// The size of a cluster with `discover`.
     pub(super) size: Option<usize>,
+    /// The members as the old cluster has stored them. Those in `seats` have the addresses at which they answer now.
+    pub(super) stored_seats: Seats,
+    /// Whether no member has a membership, so that the seats are [`Presumed`].
+    pub(super) is_presumed: bool,
+}
+
+/// The members to count on if none of them has stored a membership.
+#[derive(PartialEq, Eq)]
+pub(super) struct Presumed {
+    pub(super) voters: Addresses,
+    /// The size of a cluster with `discover`.
+    pub(super) size: Option<usize>,
+}
+
+impl Presumed {
+    pub(super) fn of(options: &MemberOptions) -> Presumed {
+        Presumed {
+            voters: configured(options, None),
+            size: options.roster().ok().flatten().map(|roster| roster.size),
+        }
+    }
 }
 
 pub(super) struct Silence {
@@ -43,7 +64,7 @@ pub(super) enum Earlier {
 }
 
 impl Survey {
-    pub(super) fn take(host: &Host, progress: Progress<'_>) -> Result<Survey, String> {
+    pub(super) fn take(host: &Host, presumed: &Presumed, progress: Progress<'_>) -> Result<Survey, String> {
         let options = &host.options;
         let own = (options.name.clone(), options.peer_address().to_string());
         let mut addresses = configured(options, None);
@@ -54,7 +75,7 @@ impl Survey {
             progress("asking the members", 0, 0);
             tried.extend(addresses.clone());
             let mut survey = Survey::ask(host, &addresses)?;
-            survey.find_seats(options);
+            survey.find_seats(options, presumed);
 
             let memberships = survey
                 .replicas()
@@ -113,8 +134,8 @@ impl Survey {
         Ok(survey)
     }
 
-    /// The newest membership counts, or else the settings. A member of the settings that waits for its admission gets a seat too.
-    fn find_seats(&mut self, options: &MemberOptions) {
+    /// The newest membership counts, or else the presumed one. A member of the settings that waits for its admission gets a seat too.
+    pub(super) fn find_seats(&mut self, options: &MemberOptions, presumed: &Presumed) {
         let replicas = self.replicas().filter(|replica| !replica.seats.is_empty());
         let newest = replicas.max_by_key(|replica| self.rank(&replica.dataset));
         let decided = self
@@ -126,28 +147,12 @@ impl Survey {
             }
             (_, Some(decided)) => (decided.seats.clone(), decided.origin.size),
             _ => {
-                let voters = configured(options, None).into_iter();
-                (
-                    voters
-                        .map(|(name, address)| {
-                            (
-                                name,
-                                Seat {
-                                    address,
-                                    role: Role::Voter,
-                                },
-                            )
-                        })
-                        .collect(),
-                    None,
-                )
+                self.is_presumed = true;
+                (voters(presumed.voters.clone()), None)
             }
         };
-        self.size = options
-            .roster()
-            .ok()
-            .flatten()
-            .map(|roster| size.unwrap_or(roster.size));
+        self.size = presumed.size.map(|presumed| size.unwrap_or(presumed));
+        self.stored_seats.clone_from(&seats);
 
         let wanted = configured(options, self.size);
         for standing in self.reports.iter().map(|report| &report.standing) {
@@ -170,6 +175,11 @@ impl Survey {
         self.reports.iter().find(|report| report.standing.name == name)
     }
 
+    pub(super) fn has_answered_at(&self, name: &str, address: &str) -> bool {
+        self.report(name)
+            .is_some_and(|report| report.standing.address == address)
+    }
+
     pub(super) fn replicas(&self) -> impl Iterator<Item = &ReplicaReport> {
         self.reports.iter().filter_map(|report| report.data.replica())
     }
@@ -183,6 +193,19 @@ impl Survey {
     pub(super) fn is_replaced(&self, cluster: Uuid) -> bool {
         self.decisions()
             .any(|decided| decided.replaces.contains(&cluster))
+    }
+
+    /// Whether a member belongs to this cluster, or to a recovery that creates or replaces it.
+    pub(super) fn knows(&self, cluster: Uuid) -> bool {
+        let mut members = self.reports.iter();
+        members.any(|report| report.standing.lineage().any(|known| known == cluster))
+    }
+
+    /// Whether the members write the backup of `owner`, or are about to continue it after a recovery.
+    pub(super) fn may_own_backup_of(&self, owner: Uuid) -> bool {
+        let continues =
+            |decided: &Recovery| decided.replaces.contains(&owner) && !decided.origin.leaves_backup;
+        self.clusters().contains(&owner) || self.decisions().any(continues)
     }
 
     /// The clusters that members belong to, and that have no known successor. There should be at most one.
@@ -304,10 +327,10 @@ fn is_busy_with_files(report: &Report) -> bool {
 
 fn state_of(report: &Report) -> String {
     let state = match (&report.data, &report.kept) {
-        (Data::Usable(replica), _) => format!("has revision {}", replica.dataset.revision),
+        (Data::Usable(replica), _) => format!("has {}", replica.dataset.known_history()),
         (Data::Unreadable(why), _) => format!("cannot read its data: {why}"),
         (Data::Deleted, _) => "runs, but its files were deleted".to_owned(),
-        (Data::Empty | Data::Unread, Some(kept)) => format!("has set revision {} aside", kept.revision),
+        (Data::Empty | Data::Unread, Some(kept)) => format!("has set {} aside", kept.known_history()),
         (Data::Empty | Data::Unread, None) => "is empty".to_owned(),
     };
     let record = &report.standing.record;
@@ -324,6 +347,14 @@ fn state_of(report: &Report) -> String {
         "{state}, and {relation} the recovery of revision {} by {host}",
         origin.revision
     )
+}
+
+pub(super) fn voters(addresses: Addresses) -> Seats {
+    let role = Role::Voter;
+    let members = addresses.into_iter();
+    members
+        .map(|(name, address)| (name, Seat { address, role }))
+        .collect()
 }
 
 pub(super) fn list<'a>(names: impl IntoIterator<Item = &'a String>) -> String {

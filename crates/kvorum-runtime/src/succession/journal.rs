@@ -17,6 +17,7 @@ use kvorum_wal::disk::{RealDisk, read_file, replace_file_durably};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::history::History;
 use super::protocol::{Position, Record, Recovery, Uuid};
 use crate::directory::identity::Identity;
 use crate::directory::moves::create_dir;
@@ -55,6 +56,21 @@ pub(crate) struct Dataset {
     pub(crate) revision: i64,
     /// Its name in the data directory, if it is set aside.
     pub(crate) aside: Option<String>,
+    /// Version 0.6.0 does not record it.
+    pub(crate) history: Option<History>,
+}
+
+impl Dataset {
+    /// Its history, or else the little that the end of its log shows.
+    pub(crate) fn known_history(&self) -> History {
+        self.history.clone().unwrap_or(History {
+            cluster: self.cluster,
+            index: self.last.index,
+            term: Some(self.last.term),
+            revision: self.revision,
+            ..History::default()
+        })
+    }
 }
 
 impl Journal {

@@ -23,6 +23,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::history::History;
+
 /// Identifies a cluster, and the recovery that creates it.
 pub(crate) type Uuid = u128;
 
@@ -80,6 +82,11 @@ pub(crate) struct Origin {
     pub(crate) term: u64,
     /// The size of a cluster with `discover`.
     pub(crate) size: Option<usize>,
+    /// The source before its revision was raised. Version 0.6.0 does not record it.
+    pub(crate) source: Option<History>,
+    /// Whether the successor must not take over a backup location, because another cluster may write there.
+    #[serde(default)]
+    pub(crate) leaves_backup: bool,
 }
 
 /// What a member remembers durably.
@@ -224,6 +231,13 @@ impl Standing {
         self.home().into_iter().chain(agreed)
     }
 
+    /// Its ties, and the clusters that those replace.
+    pub(crate) fn lineage(&self) -> impl Iterator<Item = Uuid> {
+        let recoveries = self.record.agreed.iter().chain(&self.record.decided);
+        self.ties()
+            .chain(recoveries.flat_map(|recovery| recovery.replaces.iter().copied()))
+    }
+
     pub(crate) fn objection(&self, recovery: &Recovery) -> Option<Objection> {
         let name = self.name.clone();
         let is_misplaced_host = name == recovery.host && self.record.disk != 0 && !self.is_host_of(recovery);
@@ -325,10 +339,7 @@ pub(crate) fn draft(
         if lost.contains(&member.name) {
             return Err(Refusal::NotLost(member.name.clone()));
         }
-        replaces.extend(member.ties());
-        for earlier in member.record.agreed.iter().chain(&member.record.decided) {
-            replaces.extend(&earlier.replaces);
-        }
+        replaces.extend(member.lineage());
     }
 
     let participants: BTreeSet<String> = answers.iter().map(|member| member.name.clone()).collect();

@@ -41,7 +41,7 @@ pub(crate) async fn run(core: Core) {
 }
 
 /// In the largest unit that divides it, so that commands accept the text.
-fn span(ms: u64) -> String {
+pub(crate) fn span(ms: u64) -> String {
     let units = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000)];
     match units.into_iter().find(|(_, unit_ms)| ms.is_multiple_of(*unit_ms)) {
         _ if ms == 0 => "0".to_owned(),

@@ -1,7 +1,10 @@
 //! `kvorum recover` with real members, files and backups. A model in `kvorum-runtime` checks its protocol in many more schedules.
 
+mod findings;
 mod guards;
 mod interruptions;
+mod plans;
+mod room;
 
 use std::path::{Path, PathBuf};
 
@@ -214,7 +217,7 @@ async fn cluster_goes_back_in_time_once_and_returns_to_the_data_that_was_set_asi
     refuses(host, "--at 99 --yes", "99").await;
     let plan = [
         "its leader is n",
-        "n2      has revision 3",
+        "n2      has revision 3 (last write 20",
         "discards 1 later write",
         "of n0, n1, n2 is set aside",
     ];
@@ -306,7 +309,12 @@ async fn backup_outranks_an_older_survivor_and_stale_settings() {
     kill(&mut cluster.members).await;
     lose_disks(&cluster.members);
     restart(&mut cluster.members).await;
-    recovers(&cluster.members[2], "--yes", &["from the backup"]).await;
+    recovers(
+        &cluster.members[2],
+        "--yes",
+        &["Checking that no cluster writes", "from the backup"],
+    )
+    .await;
     all_have(&cluster, "third").await;
 }
 
@@ -447,7 +455,7 @@ async fn disks_from_before_a_recovery_are_led_to_the_backup_of_the_successor() {
     recovers(
         member,
         &format!("{from} --yes"),
-        &["discarded, up to revision 2."],
+        &["discarded, up to revision 2 (n0).", "is left as it is"],
     )
     .await;
     has(member, "second").await;

@@ -30,12 +30,6 @@ async fn copy_does_not_harm_its_original() {
         "--initial-cluster=n0={},n1={}",
         clone.peer, unreachable.peer
     ));
-    refuses(
-        &clone,
-        "--lost n1 --yes",
-        "from another cluster, or from other addresses",
-    )
-    .await;
     refuses(&clone, "--lost n1 --yes --force", "still writes to").await;
 
     put(&cluster, 0, "second").await;
@@ -82,11 +76,14 @@ async fn unreadable_backup_is_named_and_a_mistaken_bootstrap_is_undone() {
     restart(&mut cluster.members).await;
     for member in &cluster.members {
         let advice = member.waits_with(&["cannot be read", "`kvorum recover`"]).await;
-        assert!(!advice.contains("cluster found"), "{advice}");
+        assert!(!advice.contains("cluster bootstrap`"), "{advice}");
     }
 
     let host = &cluster.members[0];
-    run(&["cluster", "found", "--endpoints", &host.client]).await;
+    try_run(&["cluster", "found", "--wait=1s", "--endpoints", &host.client])
+        .await
+        .failed(1, &[&format!("{} cannot be read", location.display())]);
+    run(&["cluster", "bootstrap", "--force", "--endpoints", &host.client]).await;
     all_have(&cluster, "").await;
     std::fs::rename(&kept, &owner).unwrap();
     for verify in [
@@ -130,7 +127,13 @@ async fn foreign_source_takeover_notice_and_missing_role_are_refused() {
         .find(|path| path.join("bases").exists())
         .unwrap()
         .join("takeover");
+    let terminal = asking(host, "--at 2").await;
     std::fs::write(&notice, "").unwrap();
+    let (code, screen) = terminal.answer("y").await;
+    assert!(
+        code == Some(1) && screen.contains("now has a takeover notice"),
+        "{screen}"
+    );
     let refused = refuses(host, "--at 2 --yes", "warnings above").await;
     assert!(refused.stdout.contains("has shared this location"), "{refused:?}");
     std::fs::remove_file(notice).unwrap();
@@ -156,7 +159,11 @@ async fn foreign_source_takeover_notice_and_missing_role_are_refused() {
     recovers(
         host,
         &format!("{from} --force --user root:secret"),
-        &["from another cluster"],
+        &[
+            "from another cluster",
+            "users vanish: app, root (root)",
+            "authentication is on now, and would be off",
+        ],
     )
     .await;
     has(host, "foreign").await;

@@ -1,0 +1,70 @@
+//! The users, permissions and settings of a cluster. They change without a revision, so a count of writes does not show them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kvorum_api::admin::etcd_ids::first_8;
+use kvorum_model::{Access, KeyRange, Permission};
+use kvorum_mvcc::{AuthState, Settings};
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+use crate::threads::settings_log::span;
+
+/// All names and keys are escaped for a terminal.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Policy {
+    pub(crate) has_auth: bool,
+    /// The roles of each user.
+    pub(crate) users: BTreeMap<String, BTreeSet<String>>,
+    /// The permissions of each role.
+    pub(crate) roles: BTreeMap<String, BTreeSet<String>>,
+    /// A fingerprint of each user's salted hash. Without the salt, it is of no use for guessing the password.
+    pub(crate) passwords: BTreeMap<String, u64>,
+    pub(crate) settings: BTreeMap<String, String>,
+}
+
+impl Policy {
+    pub(crate) fn of(auth: &AuthState, settings: Settings) -> Policy {
+        let escaped = |name: &str| name.escape_debug().to_string();
+        let users = auth.users().map(|user| {
+            let roles = auth.user(user).into_iter().flatten();
+            (escaped(user), roles.map(escaped).collect())
+        });
+        let roles = auth.roles().map(|role| {
+            let permissions = auth.role(role).unwrap_or_default();
+            (escaped(role), permissions.iter().map(describe).collect())
+        });
+        let passwords = auth.users().filter_map(|user| {
+            let hash = auth.password(user).ok()?;
+            Some((escaped(user), first_8(&Sha256::digest(hash.0))))
+        });
+        Policy {
+            has_auth: auth.is_enabled(),
+            users: users.collect(),
+            roles: roles.collect(),
+            passwords: passwords.collect(),
+            settings: BTreeMap::from([
+                ("history".to_owned(), span(settings.history_ms)),
+                ("key-bytes-max".to_owned(), format!("{}B", settings.key_bytes_max)),
+            ]),
+        }
+    }
+}
+
+fn describe(Permission { access, range }: &Permission) -> String {
+    let access = match access {
+        Access::Read => "read",
+        Access::Write => "write",
+        Access::ReadWrite => "readwrite",
+    };
+    let key = range.key.escape_ascii();
+    if range.is_point() {
+        format!("{access} on \"{key}\"")
+    } else if range.is_from_key() {
+        format!("{access} on all keys from \"{key}\"")
+    } else if *range == KeyRange::prefix(&range.key) {
+        format!("{access} on the prefix \"{key}\"")
+    } else {
+        format!("{access} on \"{key}\" to \"{}\"", range.end.escape_ascii())
+    }
+}
