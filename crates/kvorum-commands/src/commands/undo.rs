@@ -6,6 +6,7 @@
 
 mod backed;
 mod kubernetes;
+mod saved;
 mod tally;
 
 use std::ffi::OsString;
@@ -65,7 +66,7 @@ pub struct UndoArgs {
     /// The last time or revision of the mistake
     #[arg(long, value_name = "MOMENT", value_parser = moment::parse)]
     until: Option<Moment>,
-    /// Take the old keys from the backup in this directory or s3://BUCKET/PREFIX, which reaches further back than the history. Needs temporary space for the store
+    /// Take the old keys from the backup in this directory or s3://BUCKET/PREFIX, which reaches further back than the history, or from this snapshot file. Needs temporary space for the store
     #[arg(long, value_name = "LOCATION")]
     from: Option<String>,
     #[command(flatten)]
@@ -73,6 +74,9 @@ pub struct UndoArgs {
     /// Restore only the deleted objects of this Kubernetes namespace, and overwrite nothing. PREFIX is the API server's, usually /registry/
     #[arg(long, value_name = "NAME", value_parser = kubernetes::parse_name, conflicts_with_all = ["exact", "include_leased", "plan_rev"])]
     namespace: Option<String>,
+    /// State that kube-controller-manager is stopped on all nodes. Needed if a controller could replace a volume claim
+    #[arg(long, requires = "namespace")]
+    controller_manager_stopped: bool,
     /// Do not ask. Without it, nothing is written unless input and output are terminals
     #[arg(short, long)]
     yes: bool,
@@ -121,6 +125,7 @@ impl UndoArgs {
             .option("--since", Some(since))
             .option("--until", until)
             .option("--plan-rev", plan_rev)
+            .flag("--controller-manager-stopped", self.controller_manager_stopped)
             .flag("--force", self.force)
             .flag("--include-leased", self.include_leased)
             .flag("--yes", true)

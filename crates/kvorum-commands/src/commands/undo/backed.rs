@@ -1,4 +1,4 @@
-//! `undo --from`: the old keys come from a backup, so this command makes the plan and the writes that a member makes otherwise.
+//! `undo --from`: the old keys come from a backup or a snapshot, so this command makes the plan and the writes that a member makes otherwise.
 //!
 //! Reading the backup takes long, and the cluster may compact the plan's revision meanwhile. The plan then reads the present
 //! keys, and the backup tells which of them have changed since that revision. The writes need no history.
@@ -24,9 +24,9 @@ use kvorum_client::proto::mvcc::KeyValue;
 use kvorum_client::proto::v1::UndoRequest;
 use kvorum_client::{Client, Code, Error};
 use kvorum_model::KeyRange;
-use kvorum_runtime::restore::Past;
+use kvorum_runtime::restore::{Past, SavedHistory};
 
-use super::UndoArgs;
+use super::{UndoArgs, saved};
 use crate::commands::backup::{self, failure};
 use crate::inspect::words::existing;
 use crate::range::count;
@@ -84,7 +84,6 @@ impl Backed {
         location: &str,
         prefix: &Bytes,
     ) -> Result<Backed, Failure> {
-        let archive = open_own(&client, args, location).await?;
         let range = match args.exact {
             true => KeyRange::point(prefix.clone()),
             false => KeyRange::prefix(prefix),
@@ -98,17 +97,15 @@ impl Backed {
                 "revision {revision} is in the future: the newest is {newest}"
             )));
         }
-        wait_for_backup(&client, revision).await;
-        let to = backup::find_within(&archive, args.since).map_err(|failure| failure.context("--since"))?;
-        let until = args
-            .until
-            .map(|until| backup::find_within(&archive, until))
-            .transpose();
-        let until = until.map_err(|failure| failure.context("--until"))?;
         let scratch = Scratch::within(&std::env::temp_dir())?;
-        let past =
-            progress::shown(|progress| to.past(&range, (until.as_ref(), revision), scratch.path(), progress));
-        let past = past.map_err(failure)?;
+        let past = if saved::is_snapshot(location) {
+            let snapshot = saved::open_own(&client, args, location, revision, &scratch).await?;
+            past_in_snapshot(snapshot, args, &range)?
+        } else {
+            let archive = open_own(&client, args, location).await?;
+            wait_for_backup(&client, revision).await;
+            past_in_backup(&archive, args, &range, revision, &scratch)?
+        };
         backup::print_warnings(&past.warnings);
         if revision < past.moment.revision
             || past
@@ -403,6 +400,28 @@ impl Backed {
         });
         Ok(Some(step))
     }
+}
+
+fn past_in_backup(
+    archive: &Archive,
+    args: &UndoArgs,
+    range: &KeyRange,
+    revision: i64,
+    scratch: &Scratch,
+) -> Result<Past, Failure> {
+    let find = |flag, moment| backup::find_within(archive, moment).map_err(|failure| failure.context(flag));
+    let since = find("--since", args.since)?;
+    let until = args.until.map(|until| find("--until", until)).transpose()?;
+    progress::shown(|progress| since.past(range, (until.as_ref(), revision), scratch.path(), progress))
+        .map_err(failure)
+}
+
+fn past_in_snapshot(snapshot: SavedHistory, args: &UndoArgs, range: &KeyRange) -> Result<Past, Failure> {
+    let since = saved::find(&snapshot, "--since", args.since)?;
+    let until = args.until.map(|until| saved::find(&snapshot, "--until", until));
+    snapshot
+        .into_past(range, since, until.transpose()?)
+        .map_err(failure)
 }
 
 /// Opens a backup, and fails unless it is this cluster's.

@@ -3,12 +3,13 @@
 //! `--namespace` only creates missing keys, with values that they had before. It never changes a value or deletes a key, so it can be
 //! repeated after any failure. It takes five steps, of which the middle three do no IO:
 //!
-//! 1. [`source`] reads the [`lives`] of the namespace's objects from the history or a backup.
+//! 1. [`source`] reads the [`lives`] of the namespace's objects from the history, a backup or a snapshot.
 //! 2. [`selection`] finds the objects that the accident deleted, and their values before it.
 //! 3. [`obstacles`] compares them with the present keys.
-//! 4. [`order`] arranges them so that controllers do no harm.
+//! 4. [`order`] arranges them so that controllers do no harm. [`controllers`] has the cases in which no order is enough.
 //! 5. [`writer`] writes them.
 
+mod controllers;
 pub(super) mod exact;
 mod keys;
 mod lives;
@@ -46,28 +47,25 @@ pub(super) async fn undo_namespace(
     prefix: &[u8],
     name: &str,
 ) -> Result<(), Failure> {
-    let namespace = Namespace::new(prefix, name);
-    // This comes first, because reading a backup takes long.
-    let record = writer::read_active(client, &namespace).await?;
-    let lives = source::read_namespace(client, args, &namespace).await?;
-    let mut plan = selection::select(namespace, &lives, record.as_ref(), args.force)?;
-    drop(lives);
-
-    let present = read_present(client, &plan).await?;
-    obstacles::check(&mut plan, &present, args.force);
-    let warning = order::warning(&plan);
-    plan.warnings.extend(warning);
+    let mut plan = make_plan(client, args, Namespace::new(prefix, name)).await?;
     let mut report = Report::begin(args, &plan)?;
 
     let planned = plan.count(|verdict| verdict == Verdict::Restore);
-    if planned == 0 {
+    let claims = controllers::check_claims(&plan, args.controller_manager_stopped);
+    if planned == 0 || (claims.is_err() && !args.dry_run) {
         report.end(&plan, Outcome::NotWritten)?;
-        return if args.dry_run {
-            Ok(())
-        } else {
-            check_complete(&plan)
-        };
+        if args.dry_run {
+            return Ok(());
+        }
+        return claims
+            .map_err(|failure| failure.context("nothing was written"))
+            .and_then(|()| check_complete(&plan))
+            .inspect_err(|_| report::advise_snapshot(args, &plan.namespace, plan.since, Some(plan.until)));
     }
+    plan.warnings
+        .extend(claims.err().map(|refusal| refusal.to_string()));
+    report.print_new_warnings(&plan)?;
+
     if args.dry_run
         || !args
             .is_confirmed(&format!("Restore {}?", count(planned, "object")))
@@ -91,6 +89,31 @@ pub(super) async fn undo_namespace(
         report.print_new_warnings(&plan)?;
     }
     restore(client, args, plan, report).await
+}
+
+async fn make_plan(client: &Client, args: &UndoArgs, namespace: Namespace) -> Result<Plan, Failure> {
+    // This comes first, because reading a backup takes long.
+    let record = client.get(namespace.key()).await?;
+    if let Err(terminating) = writer::check_active(&namespace, record.as_ref()) {
+        if args.from.is_none() {
+            // A relative time would mean another revision later. If the history has expired already, no snapshot helps.
+            let (span, _) = super::resolve(&client.inspect(), args, namespace.prefix.clone()).await?;
+            report::advise_snapshot(args, &namespace, span.to, args.until.map(|_| span.until));
+        }
+        return Err(terminating);
+    }
+
+    let lives = source::read_namespace(client, args, &namespace).await?;
+    let mut plan = selection::select(namespace, &lives, record.as_ref(), args.force)?;
+    drop(lives);
+
+    let present = read_present(client, &plan).await?;
+    obstacles::check(&mut plan, &present, args.force);
+    if !args.controller_manager_stopped {
+        let warning = order::warning(&plan);
+        plan.warnings.extend(warning);
+    }
+    Ok(plan)
 }
 
 async fn restore(
@@ -117,6 +140,7 @@ async fn restore(
             obstacles::verify(&mut plan, &present, &revisions);
             report.end(&plan, Outcome::Written(&revisions))?;
             check_complete(&plan)
+                .inspect_err(|_| report::advise_snapshot(args, &plan.namespace, plan.since, Some(plan.until)))
         }
         Err(failure) => {
             eprintln!("to finish the undo, run:\n  {}", report::command(args, &plan));

@@ -207,6 +207,6 @@ fn check_span(since: &Backup, until: &Backup) -> Result<(), Error> {
     Ok(())
 }
 
-fn unreadable(error: ReadError) -> Error {
+pub(super) fn unreadable(error: ReadError) -> Error {
     ErrorKind::Target.because(error)
 }

@@ -1,4 +1,4 @@
-//! The keys of a prefix at a moment of a backup, and what became of them until the backup's end. `undo` compares them with a cluster.
+//! The keys of a prefix at a moment of a backup or snapshot, and what became of them until its end. `undo` compares them with a cluster.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -7,12 +7,12 @@ use bytes::Bytes;
 use kvorum_backup::{Point, Stop};
 use kvorum_model::{KeyRange, KeyValue, Revision};
 use kvorum_mvcc::inspect::Inspector;
-use kvorum_mvcc::{Author, LsmStore, Page, ReadView, Wanted};
+use kvorum_mvcc::{Author, LsmStore, Page, ReadView, StateMachine, Wanted};
 use kvorum_options::MemberOptions;
 use tempfile::TempDir;
 
 use super::backup::Backup;
-use super::replay::Replay;
+use super::saved_history::SavedHistory;
 use super::{Error, ErrorKind, Progress};
 
 const PAGE_BYTES: usize = 4 << 20;
@@ -39,12 +39,65 @@ pub struct Past {
     pub warnings: Vec<String>,
     before: ReadView<LsmStore>,
     after: ReadView<LsmStore>,
-    /// Only the keys that have changed.
-    fates: BTreeMap<Bytes, Fate>,
-    /// The author of each key's last change. `after` may have compacted a deletion, and its author with it.
-    authors: BTreeMap<Bytes, Author>,
-    _replay: Replay,
+    changes: ChangedKeys,
+    _machine: StateMachine<LsmStore>,
     _work: TempDir,
+}
+
+/// The keys that have changed after the moment.
+#[derive(Default)]
+struct ChangedKeys {
+    fates: BTreeMap<Bytes, Fate>,
+    /// The author of each key's last change. A later state may have compacted a deletion, and its author with it.
+    authors: BTreeMap<Bytes, Author>,
+}
+
+impl ChangedKeys {
+    /// Adds the changes of `range` after the revision `seen`, and returns the last revision that it has read.
+    fn add(&mut self, view: ReadView<LsmStore>, range: &KeyRange, seen: Revision) -> Result<Revision, Error> {
+        let mut last_changes = BTreeMap::new();
+        let changed = view.history(seen + 1, usize::MAX, usize::MAX, |key, _, revision| {
+            if range.contains(key) {
+                let key = Bytes::copy_from_slice(key);
+                last_changes.insert(key.clone(), revision);
+                let fate = self.fates.entry(key).or_default();
+                (fate.changes, fate.last) = (fate.changes.saturating_add(1), revision);
+            }
+            Wanted::No
+        });
+        let through = changed.map_err(|error| ErrorKind::Target.because(error))?.through;
+
+        let inspector = Inspector::new(view);
+        for (key, revision) in last_changes {
+            match inspector.author_of(&key, revision)? {
+                Some(author) => self.authors.insert(key, author),
+                None => self.authors.remove(&key),
+            };
+        }
+        Ok(through)
+    }
+}
+
+impl SavedHistory {
+    /// Follows the keys of `range` from `moment` to the snapshot's end. `until` is a moment on the way.
+    ///
+    /// # Errors
+    /// The scratch directory cannot be read.
+    pub fn into_past(self, range: &KeyRange, moment: Point, until: Option<Point>) -> Result<Past, Error> {
+        let mut changes = ChangedKeys::default();
+        changes.add(self.view(), range, moment.revision)?;
+        Ok(Past {
+            moment,
+            until,
+            end: self.end(),
+            warnings: Vec::new(),
+            before: self.view(),
+            after: self.view(),
+            changes,
+            _machine: self.machine,
+            _work: self.work,
+        })
+    }
 }
 
 impl Backup {
@@ -61,8 +114,8 @@ impl Backup {
         progress: Progress<'_>,
     ) -> Result<Past, Error> {
         let (mut replay, work) = self.replayed(&MemberOptions::default(), scratch, progress)?;
-        let (reader, mut fates) = (replay.machine().reader(), BTreeMap::<Bytes, Fate>::new());
-        let mut authors = BTreeMap::new();
+        let reader = replay.machine().reader();
+        let mut changes = ChangedKeys::default();
         replay.revision_max = last;
         let before = reader.view();
         let start = replay.reached(self.plan.stop)?;
@@ -76,25 +129,7 @@ impl Backup {
                     seen = cross_jump(&view, seen)?;
                     continue;
                 }
-                let mut last_changes = BTreeMap::new();
-                let changed = view.history(seen + 1, usize::MAX, usize::MAX, |key, _, revision| {
-                    if range.contains(key) {
-                        let key = Bytes::copy_from_slice(key);
-                        last_changes.insert(key.clone(), revision);
-                        let fate = fates.entry(key).or_default();
-                        (fate.changes, fate.last) = (fate.changes.saturating_add(1), revision);
-                    }
-                    Wanted::No
-                });
-                seen = changed.map_err(|error| ErrorKind::Target.because(error))?.through;
-
-                let inspector = Inspector::new(view);
-                for (key, revision) in last_changes {
-                    match inspector.author_of(&key, revision)? {
-                        Some(author) => authors.insert(key, author),
-                        None => authors.remove(&key),
-                    };
-                }
+                seen = changes.add(view, range, seen)?;
             }
             let reached = replay.reached(stop)?;
             warnings.extend(reached.warning);
@@ -108,9 +143,8 @@ impl Backup {
             warnings,
             before,
             after: reader.view(),
-            fates,
-            authors,
-            _replay: replay,
+            changes,
+            _machine: replay.into_machine(),
             _work: work,
         })
     }
@@ -136,13 +170,13 @@ impl Past {
     /// The scratch directory cannot be read.
     pub fn page(&self, range: &KeyRange, records_max: usize) -> Result<Page, Error> {
         self.before
-            .page(range, 0, records_max, PAGE_BYTES)
+            .page(range, self.moment.revision, records_max, PAGE_BYTES)
             .map_err(|error| ErrorKind::Target.because(error))
     }
 
     /// The author of the change that a key's [`Fate::last`] names, if it has one.
     pub fn last_author(&self, key: &[u8]) -> Option<Author> {
-        self.authors.get(key).cloned()
+        self.changes.authors.get(key).cloned()
     }
 
     /// What became of a key, and its record at [`Past::end`].
@@ -150,7 +184,7 @@ impl Past {
     /// # Errors
     /// The scratch directory cannot be read.
     pub fn fate(&self, key: &[u8]) -> Result<(Fate, Option<KeyValue>), Error> {
-        let fate = self.fates.get(key).copied().unwrap_or_default();
+        let fate = self.changes.fates.get(key).copied().unwrap_or_default();
         Ok((
             fate,
             self.after

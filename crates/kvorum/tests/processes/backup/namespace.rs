@@ -1,4 +1,4 @@
-//! `undo` for objects of Kubernetes, from the history and from the backup. `tools/operator/run --namespaces` adds real controllers.
+//! `undo` for objects of Kubernetes, from the history, the backup and a snapshot. `tools/operator/run --namespaces` adds real controllers.
 
 use std::collections::BTreeSet;
 
@@ -94,5 +94,84 @@ async fn deleted_namespace_comes_back_in_parts_from_history_and_backup() {
             revisions.insert(record.mod_revision),
             "a watcher can miss {record:?}"
         );
+    }
+}
+
+#[tokio::test]
+async fn stuck_namespace_comes_back_from_the_advised_snapshot() {
+    let dir = scratch();
+    let (cluster, other) = tokio::join!(Cluster::start(1, &[]), Cluster::start(1, &[]));
+    let client = cluster.members[0].client();
+    let run = async |line: &str| {
+        let line = line.replace("DIR", text(dir.path()));
+        let endpoints = ["--endpoints", cluster.members[0].client.as_str()];
+        try_run(&Vec::from_iter(line.split(' ').chain(endpoints))).await
+    };
+
+    // The owners of an encrypted claim are hidden.
+    let secret = "/registry/secrets/shop/a";
+    put(&client, NAMESPACE, &object(NAMESPACE, false)).await;
+    put(&client, CLAIM, "k8s:enc:1").await;
+    let since = put(&client, secret, &object(secret, false)).await;
+    let before = records(&client, 0).await;
+    run("snapshot save DIR/earlier").await;
+    put(&client, NAMESPACE, &object(NAMESPACE, true)).await;
+    mark_and_delete(&client, secret).await;
+
+    let undo = format!("undo /registry/ --namespace shop --since {since}");
+    let stuck = run(&undo).await;
+    let advice = format!("--from shop.snapshot --since {since}");
+    assert!(stuck.stderr.contains(&advice), "{stuck:?}");
+    run("snapshot save DIR/stuck").await;
+    run("snapshot save DIR/etcd --format etcd").await;
+    mark_and_delete(&client, CLAIM).await;
+    mark_and_delete(&client, NAMESPACE).await;
+    let newest = put(&client, "later", "").await;
+    client.compact(newest, false).await.unwrap();
+    run("snapshot save DIR/late").await;
+    let foreign = dir.path().join("foreign");
+    try_run(&[
+        "snapshot",
+        "save",
+        text(&foreign),
+        "--endpoints",
+        other.members[0].client.as_str(),
+    ])
+    .await;
+
+    for (file, refusal) in [
+        ("late", "has only the history from"),
+        ("foreign", "another cluster"),
+        ("stuck", "--controller-manager-stopped"),
+    ] {
+        run(&format!("{undo} --from DIR/{file} --yes"))
+            .await
+            .failed(1, &[refusal]);
+    }
+    for file in ["earlier", "etcd"] {
+        let plan = run(&format!("{undo} --from DIR/{file} --dry-run")).await;
+        assert!(
+            plan.stdout.contains("Restore 3 objects") && plan.stdout.contains("--controller-manager-stopped"),
+            "{plan:?}"
+        );
+    }
+    let exact = format!("undo {secret} --exact --since {since} --yes");
+    run(&format!("{exact} --from DIR/etcd"))
+        .await
+        .failed(1, &["etcd's format"]);
+    assert_eq!(records(&client, 0).await.len(), 1);
+
+    let one = run(&format!("{exact} --from DIR/stuck")).await;
+    assert!(one.stdout.contains("Reverted 1 key"), "{one:?}");
+    let all = run(&format!(
+        "{undo} --from DIR/stuck --yes --controller-manager-stopped"
+    ))
+    .await;
+    assert!(
+        all.code == Some(0) && all.stdout.contains("Start kube-controller-manager"),
+        "{all:?}"
+    );
+    for record in before {
+        assert_eq!(client.get(record.key).await.unwrap().unwrap().value, record.value);
     }
 }

@@ -2,13 +2,14 @@
 //!
 //! Kubernetes deletes a pod, or an object with finalizers, in two steps: it *marks* the object with a `deletionTimestamp`,
 //! and removes the key later. A marked value is of no use to an undo, because Kubernetes would finish its deletion again.
+//! Helm likewise marks the record of a release, with a label.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use kvorum_client::proto::current::Version;
 
-use super::object::Metadata;
+use super::object::{Metadata, UNINSTALLING};
 
 /// One value of an object.
 #[derive(Clone)]
@@ -25,6 +26,14 @@ impl ObjectState {
     pub fn is_marked(&self) -> bool {
         self.metadata.as_ref().is_some_and(Metadata::is_marked)
     }
+
+    pub fn release_status(&self) -> Option<&str> {
+        self.metadata.as_ref()?.release_status()
+    }
+
+    pub fn is_uninstalled(&self) -> bool {
+        self.metadata.as_ref().is_some_and(Metadata::is_uninstalled)
+    }
 }
 
 pub struct Life {
@@ -37,10 +46,20 @@ pub struct Life {
 impl Life {
     /// The state that marked the object. In a deleted opaque object, any change may have been the mark, so the first one counts.
     pub fn mark(&self) -> Option<&ObjectState> {
-        self.states.iter().find(|state| match &state.metadata {
+        let by_kubernetes = self.states.iter().find(|state| match &state.metadata {
             Some(metadata) => metadata.is_marked(),
             None => self.end.is_some() && state.revision > self.states[0].revision,
-        })
+        });
+        self.uninstallation().or(by_kubernetes)
+    }
+
+    /// The state with which `helm uninstall` began, unless Helm has taken the release up again.
+    pub fn uninstallation(&self) -> Option<&ObjectState> {
+        let installed = self.states.iter().rposition(|state| !state.is_uninstalled());
+        let later = &self.states[installed.map_or(0, |at| at + 1)..];
+        later
+            .iter()
+            .find(|state| state.release_status() == Some(UNINSTALLING))
     }
 
     /// The revision at which the deletion began.
@@ -51,7 +70,9 @@ impl Life {
     /// The state just before a revision, if the object existed then and was not marked.
     pub fn intact_before(&self, revision: i64) -> Option<&ObjectState> {
         let state = self.states.iter().rfind(|state| state.revision < revision)?;
-        (!state.is_marked() && self.end.is_none_or(|end| end >= revision)).then_some(state)
+        let is_marked =
+            state.is_marked() || self.uninstallation().is_some_and(|mark| mark.revision < revision);
+        (!is_marked && self.end.is_none_or(|end| end >= revision)).then_some(state)
     }
 }
 
@@ -62,11 +83,12 @@ pub struct Lives {
     pub until: i64,
     /// The last revision that the source has.
     pub last: i64,
-    /// The keys that changed, each with its lives in their order.
+    /// At least the keys that changed, each with its lives in their order.
     pub keys: BTreeMap<Bytes, Vec<Life>>,
     /// Each change of this key may begin the deletion of all other keys.
     namespace_key: Bytes,
-    namespace_changed: i64,
+    /// The latest revision at which the accident may have begun.
+    possible_beginning: i64,
 }
 
 impl Lives {
@@ -84,10 +106,23 @@ impl Lives {
         self.keys.get(key).map_or(&[], Vec::as_slice)
     }
 
+    /// The keys that exist at the end of the known changes.
+    pub fn living_keys(&self) -> impl Iterator<Item = &Bytes> {
+        let living = self
+            .keys
+            .iter()
+            .filter(|(_, lives)| lives.last().is_some_and(|life| life.end.is_none()));
+        living.map(|(key, _)| key)
+    }
+
     /// Adds the next change. If a key existed at `--since`, its version of that time must precede its first change.
     pub fn add(&mut self, version: &Version) {
-        if version.key == self.namespace_key {
-            self.namespace_changed = version.revision;
+        let metadata = Metadata::of(&version.value);
+        let is_mark = metadata
+            .as_ref()
+            .is_some_and(|metadata| metadata.is_marked() || metadata.is_uninstalled());
+        if version.deleted || is_mark || version.key == self.namespace_key {
+            self.possible_beginning = self.possible_beginning.max(version.revision);
         }
         // Keys and values are copied, because they share their memory with a whole page.
         let lives = self.keys.entry(Bytes::copy_from_slice(&version.key)).or_default();
@@ -103,14 +138,14 @@ impl Lives {
             revision: version.revision,
             time_ms: version.time_ms,
             value: Bytes::copy_from_slice(&version.value),
-            metadata: Metadata::of(&version.value),
+            metadata,
         };
         if let Some(life) = current {
             if !life.states.last().is_some_and(ObjectState::is_marked) {
                 // A Lease changes every few seconds, so the states that no plan can choose are dropped.
                 if life.states.len() > 2 && !state.is_marked() {
                     life.states
-                        .pop_if(|previous| previous.revision > self.namespace_changed);
+                        .pop_if(|previous| previous.revision > self.possible_beginning);
                 }
                 life.states.push(state);
                 return;

@@ -4,12 +4,24 @@ use kvorum_kubernetes::Object;
 use serde::Deserialize;
 use serde_json::Value;
 
+/// The status that `helm uninstall` gives a release before it deletes any object.
+pub const UNINSTALLING: &str = "uninstalling";
+
 #[derive(Clone, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Metadata {
     pub uid: String,
     pub deletion_timestamp: Option<String>,
     pub owner_references: Vec<OwnerReference>,
+    labels: Option<HelmLabels>,
+}
+
+/// The labels of a Secret or ConfigMap in which Helm records a release.
+#[derive(Clone, Default, Deserialize)]
+#[serde(default)]
+struct HelmLabels {
+    owner: String,
+    status: String,
 }
 
 #[derive(Clone, Default, Deserialize)]
@@ -31,6 +43,17 @@ impl Metadata {
     /// Whether the object's deletion has begun.
     pub fn is_marked(&self) -> bool {
         self.deletion_timestamp.is_some()
+    }
+
+    /// The status of the release, if the object is one of Helm's records.
+    pub fn release_status(&self) -> Option<&str> {
+        let labels = self.labels.as_ref()?;
+        (labels.owner == "helm").then_some(labels.status.as_str())
+    }
+
+    /// Whether the object records a release for which `helm uninstall` has begun or ended.
+    pub fn is_uninstalled(&self) -> bool {
+        matches!(self.release_status(), Some(UNINSTALLING | "uninstalled"))
     }
 }
 

@@ -105,6 +105,10 @@ fn is_same_object(item: &PlannedObject, now: &KeyValue) -> bool {
         || Metadata::of(&now.value).is_some_and(|now| item.uid() == Some(now.uid.as_str()))
 }
 
+fn is_uninstalled_since(item: &PlannedObject, now: &KeyValue) -> bool {
+    !item.state.is_uninstalled() && Metadata::of(&now.value).is_some_and(|now| now.is_uninstalled())
+}
+
 /// The garbage collector would delete an object whose owners are all missing. Endpoints belong to the Service of their name.
 fn leave_out_orphans(items: &mut [PlannedObject]) {
     let lacks_namespace = items
@@ -184,6 +188,7 @@ impl<'a> Checker<'a> {
     fn verdict(&mut self, item: &PlannedObject) -> Verdict {
         match self.present.get(&item.key) {
             Some(now) if object::is_marked(&now.value) => return Verdict::Terminating,
+            Some(now) if is_uninstalled_since(item, now) => return Verdict::Uninstalled,
             Some(now) if is_unannounced(item, now) => return Verdict::Restore,
             Some(now) if is_same_object(item, now) => return Verdict::AlreadyBack,
             Some(_) if item.is_derived() => return Verdict::LeftToController,

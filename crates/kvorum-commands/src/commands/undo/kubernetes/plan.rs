@@ -80,6 +80,8 @@ pub enum Verdict {
     OwnerMissing,
     NameTaken,
     Terminating,
+    /// Helm's record of a release, which an uninstallation has changed but not deleted.
+    Uninstalled,
     DeletedAgain,
     OwnerGone,
     DefinitionMissing,
@@ -108,6 +110,7 @@ impl Verdict {
             Verdict::OwnerMissing => ("owner_missing", "whose owner is not restored"),
             Verdict::NameTaken => ("name_taken", "whose name a new object has taken"),
             Verdict::Terminating => ("terminating", "still being deleted"),
+            Verdict::Uninstalled => ("uninstalled", "in which Helm has recorded the uninstallation"),
             Verdict::DeletedAgain => ("deleted_again", "restored and then deleted again"),
             Verdict::OwnerGone => ("owner_gone", "whose owner is gone"),
             Verdict::DefinitionMissing => ("definition_missing", "whose definition is gone"),
@@ -120,6 +123,9 @@ impl Verdict {
         match self {
             Verdict::NameTaken => Some("keep each new object, or delete it and run the undo again"),
             Verdict::Terminating => Some("run the undo again when the deletions have finished"),
+            Verdict::Uninstalled => {
+                Some("delete Helm's record of the uninstallation with kubectl, and run the undo again")
+            }
             Verdict::DeletedAgain => Some("--force restores objects that were deleted again"),
             Verdict::OwnerGone => Some(
                 "first restore the owner with --exact or an earlier --since, or add --force if it does exist",

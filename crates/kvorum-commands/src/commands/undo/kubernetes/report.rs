@@ -7,9 +7,12 @@ use kvorum_cli::escape;
 use kvorum_cli::failure::Failure;
 use serde_json::{Value, json};
 
+use super::controllers;
+use super::keys::Namespace;
 use super::plan::{Plan, PlannedObject, Verdict};
 use crate::Output;
 use crate::commands::undo::UndoArgs;
+use crate::inspect::command_line::CommandLine;
 use crate::inspect::json::with_bytes;
 use crate::inspect::words::{count, number};
 
@@ -88,7 +91,18 @@ impl<'a> Report<'a> {
         } else if restored == 0 {
             writeln!(self.out, "Nothing to restore.")?;
         }
+        if !self.args.client.json()
+            && let Some(step) = self.next_step(plan, outcome)
+        {
+            writeln!(self.out, "{step}")?;
+        }
         self.out.end()
+    }
+
+    fn next_step(&self, plan: &Plan, outcome: Outcome) -> Option<&'static str> {
+        // An interrupted undo may have written all objects, so its repetition cannot be left to name the step.
+        controllers::next_step(plan, self.args.controller_manager_stopped)
+            .filter(|_| !matches!(outcome, Outcome::NotWritten))
     }
 
     /// Prints the lines of `--all`.
@@ -161,6 +175,7 @@ impl<'a> Report<'a> {
             "result": matches!(outcome, Outcome::Written(_)).then(|| counts(result)),
             "revisions": revisions,
             "stopped": matches!(outcome, Outcome::Stopped(_)),
+            "next_step": self.next_step(plan, outcome),
             "command": command(self.args, plan),
         });
         with_bytes(report, "prefix", &plan.namespace.prefix)
@@ -181,4 +196,23 @@ fn counts(verdicts: impl Iterator<Item = Verdict>) -> Value {
 /// The command that undoes the same accident, whenever it is run.
 pub fn command(args: &UndoArgs, plan: &Plan) -> String {
     args.command(&plan.namespace.prefix, plan.since, Some(plan.until), None)
+}
+
+/// Tells a user who must run the undo later how to keep the history until then.
+pub fn advise_snapshot(args: &UndoArgs, namespace: &Namespace, since: i64, until: Option<i64>) {
+    if args.from.is_some() {
+        return;
+    }
+    let file = format!("{}.snapshot", namespace.name);
+    let save = CommandLine::new("snapshot save", &[file.as_bytes()]).for_client(&args.client);
+    let undo = CommandLine::new("undo", &[&namespace.prefix[..]])
+        .option("--namespace", Some(&namespace.name))
+        .option("--from", Some(file))
+        .option("--since", Some(since))
+        .option("--until", until)
+        .for_client(&args.client);
+    eprintln!(
+        "the API server discards the history after five to ten minutes, so save a snapshot now:\n  {save}"
+    );
+    eprintln!("to undo from that snapshot later, run:\n  {undo}");
 }

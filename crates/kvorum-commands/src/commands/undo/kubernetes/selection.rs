@@ -2,7 +2,8 @@
 //!
 //! If the namespace was deleted, the accident began when the Namespace object was marked. Every object gets the value that it had
 //! just before that revision, which needs no look into opaque values. If the namespace stayed, each object has a deletion of its own,
-//! and a dependent belongs to the accident only if the deletion of its owner began first.
+//! and a dependent belongs to the accident only if the deletion of its owner began first. The accident then began with the first of
+//! these deletions.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +13,7 @@ use kvorum_cli::failure::{Code, Failure};
 use kvorum_client::proto::mvcc::KeyValue;
 use kvorum_client::proto::v1::MomentResponse;
 
-use super::keys::Namespace;
+use super::keys::{CLAIMS, Namespace};
 use super::lives::{Life, Lives, ObjectState};
 use super::object::Metadata;
 use super::plan::{Plan, PlannedObject, Verdict};
@@ -34,7 +35,8 @@ pub fn select(
             "namespace {name} may be still terminating: it has changed, and its value is encrypted"
         ));
         return Err(failure.advise(format!(
-            "wait until it is gone, or add --force if `kubectl get namespace {name}` shows it as active"
+            "wait until it is gone, or add --force if `kubectl get namespace {name}` shows it as active; if it is stuck, \
+             keep the history for --from with `kvorum snapshot save {name}.snapshot`"
         )));
     }
 
@@ -231,10 +233,13 @@ fn of_living_namespace(namespace: Namespace, lives: &Lives, now: &KeyValue) -> P
                 moment(began, life)
             ));
         }
-        if item.verdict == Verdict::Restore && !item.is_derived() {
-            warnings.extend(later_deletion_warning(&item, lives));
-        }
         items.push(item);
+    }
+    warnings.extend(rewind_to_first_deletion(&mut items, lives));
+    for item in &items {
+        if item.verdict == Verdict::Restore && !item.is_derived() {
+            warnings.extend(later_deletion_warning(item, lives));
+        }
     }
     if marked_earlier > 0 {
         warnings.push(format!(
@@ -256,9 +261,56 @@ fn of_living_namespace(namespace: Namespace, lives: &Lives, now: &KeyValue) -> P
     }
 }
 
+/// Operators and hooks dismantle an object before they delete it, for example by scaling it to zero. So the objects get the states
+/// that they had before the first deletion. Returns a warning for each one that loses a change.
+fn rewind_to_first_deletion(items: &mut [PlannedObject], lives: &Lives) -> Vec<String> {
+    let life_of = |item: &PlannedObject| &lives.of(&item.key)[0];
+    let restored = items.iter().filter(|item| item.verdict == Verdict::Restore);
+    let Some(began) = restored
+        .filter_map(|item| deliberate_deletion(item, life_of(item)))
+        .min()
+    else {
+        return Vec::new();
+    };
+
+    let mut warnings = Vec::new();
+    for item in items.iter_mut().filter(|item| item.verdict == Verdict::Restore) {
+        // An earlier state of a claim may lack its volume, and one of Helm's record may show an unfinished upgrade.
+        let keeps_last_state = item.path.resource == CLAIMS || item.state.release_status().is_some();
+        if !keeps_last_state
+            && let Some(earlier) = life_of(item).intact_before(began)
+            && earlier.revision < item.state.revision
+        {
+            if !item.is_derived() {
+                warnings.push(format!(
+                    "{} returns as it was before the first deletion, at revision {began}; --since {} keeps its later changes",
+                    escape::key(&item.key),
+                    item.state.revision
+                ));
+            }
+            item.state = earlier.clone();
+        }
+    }
+    warnings
+}
+
+/// The revision at which the deletion of an object had certainly begun, unless such objects come and go in the ordinary course.
+fn deliberate_deletion(item: &PlannedObject, life: &Life) -> Option<i64> {
+    if item.is_derived() || matches!(item.path.resource.as_str(), "pods" | "jobs") {
+        None
+    } else if item.state.release_status().is_some() {
+        // Helm prunes old records during an upgrade.
+        life.uninstallation().map(|mark| mark.revision)
+    } else if item.is_opaque() {
+        life.end
+    } else {
+        life.deletion()
+    }
+}
+
 /// Only the user knows which deletion was the mistake if an object was created and deleted once more.
 fn later_deletion_warning(item: &PlannedObject, lives: &Lives) -> Option<String> {
-    let last = lives.of(&item.key).last()?;
+    let last = lives.of(&item.key)[1..].last()?;
     let began = last.deletion().filter(|began| *began <= lives.until)?;
     (last.intact_before(began)?.value != item.state.value).then(|| {
         format!(

@@ -1,4 +1,4 @@
-//! Reads the lives of objects from the cluster's history, or from the backup in `--from`.
+//! Reads the lives of objects from the cluster's history, or from the backup or snapshot in `--from`.
 
 use std::collections::BTreeSet;
 
@@ -18,8 +18,9 @@ use kvorum_runtime::restore::{ChangeLog, ChangeQuery};
 use super::READS_AT_ONCE;
 use super::keys::Namespace;
 use super::lives::Lives;
+use super::object;
 use crate::commands::backup::{self, failure};
-use crate::commands::undo::{UndoArgs, backed, resolve};
+use crate::commands::undo::{UndoArgs, backed, resolve, saved};
 use crate::inspect::words::below;
 
 /// The most that the server allows.
@@ -45,7 +46,7 @@ pub async fn read_namespace(
         namespace_key: namespace.key(),
     };
     if let Some(location) = &args.from {
-        return reader.read_backup(args, location, args.since).await;
+        return reader.read_from(args, location, args.since).await;
     }
 
     let (span, _) = resolve(&client.inspect(), args, namespace.prefix.clone()).await?;
@@ -86,7 +87,7 @@ pub async fn read_key(
         namespace_key: Bytes::new(),
     };
     match &args.from {
-        Some(location) => reader.read_backup(args, location, Moment::Revision(since)).await,
+        Some(location) => reader.read_from(args, location, Moment::Revision(since)).await,
         None => reader.read_history(since, last).await,
     }
 }
@@ -97,9 +98,8 @@ impl LifeReader<'_> {
         (lives.until, lives.last) = (last, last);
         match self.add_history(&mut lives).await {
             Ok(()) => Ok(lives),
-            Err(error) if error.kind() == ErrorKind::Compacted => {
-                Err(Failure::from(error).advise("give a later --since, or a backup with --from LOCATION"))
-            }
+            Err(error) if error.kind() == ErrorKind::Compacted => Err(Failure::from(error)
+                .advise("give a later --since, or a backup or snapshot with --from LOCATION")),
             Err(error) => Err(error.into()),
         }
     }
@@ -159,15 +159,89 @@ impl LifeReader<'_> {
         Ok(version)
     }
 
-    async fn read_backup(&self, args: &UndoArgs, location: &str, since: Moment) -> Result<Lives, Failure> {
-        let until = backup::moment_of(args.until);
-        let archive = backed::open_own(self.client, args, location).await?;
-        let newest = self
+    async fn newest_revision(&self) -> Result<i64, Error> {
+        Ok(self
             .client
             .inspect()
             .moment(MomentRequest::default())
             .await?
-            .revision;
+            .revision)
+    }
+
+    async fn read_from(&self, args: &UndoArgs, location: &str, since: Moment) -> Result<Lives, Failure> {
+        match saved::is_snapshot(location) {
+            true => self.read_snapshot(args, location, since).await,
+            false => self.read_backup(args, location, since).await,
+        }
+    }
+
+    async fn read_snapshot(&self, args: &UndoArgs, file: &str, since: Moment) -> Result<Lives, Failure> {
+        let newest = self.newest_revision().await?;
+        let scratch = Scratch::within(&std::env::temp_dir())?;
+        let snapshot = saved::open_own(self.client, args, file, newest, &scratch).await?;
+        let since = saved::find(&snapshot, "--since", since)?.revision;
+
+        let mut lives = Lives::new(self.namespace_key.clone(), since);
+        let mut add = |version: Version| {
+            if (self.selects)(&version.key) {
+                lives.add(&version);
+            }
+        };
+        let records = snapshot.for_each_record(&self.prefix, since, |record| {
+            add(Version {
+                key: record.key,
+                value: record.value,
+                revision: record.mod_revision,
+                ..Version::default()
+            });
+        });
+        records.map_err(failure)?;
+        snapshot
+            .for_each_change(&self.prefix, since, add)
+            .map_err(failure)?;
+        self.add_deletions_after(snapshot.end().revision, &mut lives)
+            .await?;
+
+        lives.until = match args.until {
+            Some(until) if !snapshot.ends_before(backup::moment_of(args.until)) => {
+                saved::find(&snapshot, "--until", until)?.revision
+            }
+            _ => lives.last,
+        };
+        Ok(lives)
+    }
+
+    /// A snapshot may end before the deletion does. The present keys show which objects were deleted afterwards, but not when.
+    async fn add_deletions_after(&self, end: i64, lives: &mut Lives) -> Result<(), Error> {
+        let keys: Vec<Bytes> = lives.living_keys().cloned().collect();
+        let reads = stream::iter(keys.clone()).map(|key| self.client.get(key));
+        let present: Vec<_> = reads.buffered(READS_AT_ONCE).try_collect().await?;
+
+        lives.last = end;
+        for (key, now) in keys.into_iter().zip(present) {
+            if now.is_none_or(|now| now.create_revision > end || object::is_marked(&now.value)) {
+                lives.last = end + 1;
+                lives.add(&Version {
+                    key,
+                    revision: end + 1,
+                    deleted: true,
+                    ..Version::default()
+                });
+            }
+        }
+        if lives.last > end {
+            eprintln!(
+                "warning: the snapshot ends at revision {end}, so the plan lacks later changes, and dates all later deletions to revision {}",
+                lives.last
+            );
+        }
+        Ok(())
+    }
+
+    async fn read_backup(&self, args: &UndoArgs, location: &str, since: Moment) -> Result<Lives, Failure> {
+        let until = backup::moment_of(args.until);
+        let archive = backed::open_own(self.client, args, location).await?;
+        let newest = self.newest_revision().await?;
         backed::wait_for_backup(self.client, newest).await;
         let since = backup::find_within(&archive, since).map_err(|failure| failure.context("--since"))?;
         let end = backup::find(&archive, None)?;

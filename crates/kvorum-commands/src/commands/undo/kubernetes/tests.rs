@@ -9,9 +9,11 @@ use super::keys::Namespace;
 use super::lives::Lives;
 use super::obstacles::{self, PresentKeys};
 use super::plan::{Plan, Verdict};
-use super::{order, selection};
+use super::{controllers, order, selection};
 
 const SHOP: &str = "namespaces/shop";
+const DATABASE: &str = "statefulsets/shop/db";
+const CLAIM: &str = "persistentvolumeclaims/shop/data-db-0";
 const DEFINITION: &str = "apiextensions.k8s.io/customresourcedefinitions/widgets.example.com";
 
 fn shop() -> Namespace {
@@ -80,6 +82,15 @@ impl FakeStore {
         };
         value["metadata"]["ownerReferences"] = owners.iter().map(reference).collect();
         self.put(path, value);
+    }
+
+    /// Writes Helm's record of a release with each status in turn.
+    fn record_release(&mut self, name: &str, statuses: &[&str]) {
+        for status in statuses {
+            let mut value = object(name, Value::Null);
+            value["metadata"]["labels"] = json!({"owner": "helm", "status": status});
+            self.put(&format!("secrets/shop/{name}"), value);
+        }
     }
 
     fn mark(&mut self, path: &str) {
@@ -533,4 +544,114 @@ fn objects_that_controllers_have_deleted_or_replaced_do_not_count_as_restored() 
             .to_string()
             .starts_with("2 objects not restored")
     );
+}
+
+fn release_statuses(plan: &Plan) -> Vec<&str> {
+    plan.to_restore()
+        .filter_map(|item| item.state.release_status())
+        .collect()
+}
+
+#[test]
+fn release_returns_as_it_was_between_its_upgrade_and_its_uninstallation() {
+    let mut store = FakeStore::with_shop();
+    store.record_release("v1", &["deployed"]);
+    store.create("configmaps/shop/dropped", &[]);
+    let since = store.revision();
+    store.record_release("v2", &["pending-upgrade"]);
+    store.delete("configmaps/shop/dropped");
+    store.record_release("v1", &["superseded"]);
+    store.record_release(
+        "v2",
+        &["pending-upgrade", "deployed", "uninstalling", "uninstalled"],
+    );
+    assert_eq!(names(&store.plan(since), Verdict::Uninstalled), ["v2"]);
+
+    let too_late = store.revision() - 1;
+    store.write(key("secrets/shop/v1"), None);
+    store.write(key("secrets/shop/v2"), None);
+    assert_eq!(release_statuses(&store.plan(since)), ["superseded", "deployed"]);
+    check_warnings(&store.plan(since), &[]);
+    check_warnings(&store.plan(too_late), &["began before --since"]);
+}
+
+#[test]
+fn namespace_returns_without_a_release_that_was_being_uninstalled() {
+    let mut store = FakeStore::with_shop();
+    store.record_release("old", &["uninstalled"]);
+    let since = store.revision();
+    store.record_release("rolled-back", &["deployed", "uninstalling", "superseded"]);
+    store.record_release("web", &["deployed", "uninstalling"]);
+    store.delete_shop();
+
+    let plan = store.plan(since);
+    assert_eq!(release_statuses(&plan), ["uninstalled", "superseded"]);
+    check_warnings(&plan, &["undo them afterwards"]);
+}
+
+#[test]
+fn object_that_an_operator_has_dismantled_returns_as_it_was_before() {
+    let mut store = FakeStore::with_shop();
+    store.create("example.com/widgets/shop/widget", &[]);
+    store.create("jobs/shop/finished", &[]);
+    store.put(DATABASE, object("db", 1.into()));
+    let since = store.revision();
+    store.delete("jobs/shop/finished");
+    for replicas in [2, 3, 4] {
+        store.put(DATABASE, object("db", replicas.into()));
+    }
+    store.mark("example.com/widgets/shop/widget");
+    store.put(DATABASE, object("db", 0.into()));
+    store.delete(DATABASE);
+    store.delete("example.com/widgets/shop/widget");
+
+    let plan = store.plan(since);
+    assert_eq!(value_of(&plan, "db"), object("db", 4.into()).to_string());
+    check_warnings(&plan, &["db returns as it was before the first deletion"]);
+}
+
+#[test]
+fn claim_that_a_controller_could_replace_needs_a_stopped_manager() {
+    let is_refused = |prepare: fn(&mut FakeStore)| {
+        let mut store = FakeStore::with_shop();
+        store.create(DATABASE, &[]);
+        store.create(CLAIM, &[]);
+        let since = store.revision();
+        prepare(&mut store);
+        store.delete_shop();
+        assert!(controllers::check_claims(&store.plan(since), true).is_ok());
+        controllers::check_claims(&store.plan(since), false).is_err()
+    };
+    assert!(!is_refused(|_| {}));
+    assert!(is_refused(|store| store.create(CLAIM, &[DATABASE])));
+    assert!(is_refused(|store| store.create("jobs/shop/import", &[CLAIM])));
+    assert!(is_refused(|store| store.put(CLAIM, "k8s:enc:1")));
+    assert!(is_refused(|store| store.mark(CLAIM)));
+}
+
+#[test]
+fn stateful_set_waits_until_its_terminating_claim_is_gone() {
+    let mut store = FakeStore::with_shop();
+    store.create(DATABASE, &[]);
+    store.create(CLAIM, &[]);
+    let since = store.revision();
+    store.delete(DATABASE);
+    store.mark(CLAIM);
+    assert!(controllers::check_claims(&store.plan(since), true).is_err());
+    store.delete(CLAIM);
+    assert!(controllers::check_claims(&store.plan(since), false).is_ok());
+}
+
+#[test]
+fn manager_needs_a_restart_if_a_restored_object_had_dependents() {
+    for (owners, needs_restart) in [(&[][..], false), (&[DATABASE][..], true)] {
+        let mut store = FakeStore::with_shop();
+        store.create(DATABASE, &[]);
+        store.create("pods/shop/db-0", owners);
+        let since = store.delete_shop();
+        assert_eq!(
+            controllers::next_step(&store.plan(since), false).is_some(),
+            needs_restart
+        );
+    }
 }

@@ -34,10 +34,12 @@ const ANNOUNCEMENTS_AT_ONCE: usize = 32;
 /// Reads the Namespace object, and fails if it is terminating.
 pub async fn read_active(client: &Client, namespace: &Namespace) -> Result<Option<KeyValue>, Failure> {
     let record = client.get(namespace.key()).await?;
-    if record
-        .as_ref()
-        .is_some_and(|record| object::is_marked(&record.value))
-    {
+    check_active(namespace, record.as_ref())?;
+    Ok(record)
+}
+
+pub fn check_active(namespace: &Namespace, record: Option<&KeyValue>) -> Result<(), Failure> {
+    if record.is_some_and(|record| object::is_marked(&record.value)) {
         let name = &namespace.name;
         let failure = Failure::error(format!(
             "namespace {name} is still terminating, so Kubernetes would delete the objects again"
@@ -46,7 +48,7 @@ pub async fn read_active(client: &Client, namespace: &Namespace) -> Result<Optio
             "run the undo when it is gone; `kubectl describe namespace {name}` shows what it waits for"
         )));
     }
-    Ok(record)
+    Ok(())
 }
 
 pub struct NamespaceWriter<'a> {
