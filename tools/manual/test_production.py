@@ -114,10 +114,14 @@ class Production(unittest.TestCase):
         self.lose_the_quorum()
         self.return_to_an_earlier_time()
         self.roll_back_a_finished_upgrade()
+        self.rehearse_a_recovery()
 
     def use_the_settings_of_a_member(self):
         a = self.machines[0]
         a.expect("kvorum doctor", "using the settings in /etc/kvorum/kvorum.toml…\n…\nNo problems found.\n…")
+        # Neither the caller's proxy nor the caller's endpoint may be mixed into the member's variables.
+        astray = " ".join(f"{name}=http://127.0.0.1:1" for name in ("ALL_PROXY", "AWS_ENDPOINT_URL_S3"))
+        a.expect(f"{astray} kvorum backup list", "using the settings…\nkept …\n…")
         a.expect("kvorum get shop/drill --timeout 500ms", "error: …127.0.0.1:2379…/etc/kvorum/kvorum.toml…")
         a.expect("setpriv --reuid 1000 kvorum status", "…\nerror: cannot read /etc/kvorum.env: permission denied…")
 
@@ -185,7 +189,7 @@ class Production(unittest.TestCase):
         """The binary stays, but the settings get `initial-cluster`, which the Production page of 0.5.0 writes."""
         set_aside, restore = blocks(CHECKOUT / "docs/operations/upgrade.md", "Roll back")
         self.workstation.expect("kvorum snapshot save ~/before-upgrade.snapshot", "…")
-        self.workstation.expect("kvorum put shop/drill after-the-snapshot --timeout 60s", "OK")
+        self.write("after-the-snapshot")
         for machine in self.machines:
             edits = "s/^discover/initial-cluster/; s,backups/prod,backups/second,"
             machine.expect(f"sed -i '{edits}' /etc/kvorum/kvorum.toml", "")
@@ -193,6 +197,16 @@ class Production(unittest.TestCase):
         self.machines[0].expect(restore.text.replace("/root/", f"{self.work}/"), "…")
         self.start_all()
         self.expect_value("hello")
+
+    def rehearse_a_recovery(self):
+        """The machines stand in for new ones. `tools/operator/run --rehearsals` adds an original that still runs."""
+        for machine in self.machines:
+            machine.lose_disk()
+            edits = "s/^initial-cluster/discover/; s,backups/second,backups/drill,"
+            machine.expect(f"sed -i '{edits}' /etc/kvorum/kvorum.toml", "")
+        self.start_all()
+        follow(self.machines[0], "operations/backup.md", "Rehearse a recovery")
+        self.expect_value("after-the-snapshot")
 
     def start_all(self):
         for machine in self.machines:
