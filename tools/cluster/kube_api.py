@@ -52,9 +52,9 @@ class KubeApi:
             "--enable-priority-and-fairness=false",
         )
 
-    def start_controller_manager(self, controllers: str) -> None:
+    def start_controller_manager(self, controllers: str) -> subprocess.Popen[bytes]:
         """The API server must be ready."""
-        self._start(
+        return self._start(
             "kube-controller-manager",
             f"--kubeconfig={self.kubeconfig}",
             f"--controllers={controllers}",
@@ -83,9 +83,9 @@ class KubeApi:
         except OSError:
             return False
 
-    def _start(self, *command: str) -> None:
+    def _start(self, *command: str) -> subprocess.Popen[bytes]:
         with (self.home / f"{Path(command[0]).name}.log").open("w") as log:
-            subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, cwd=self.home)
+            return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, cwd=self.home)
 
     def open(self, method: str, path: str, body: Json | str | None = None) -> http.client.HTTPResponse:
         """A body that is a string is YAML."""

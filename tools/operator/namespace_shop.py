@@ -106,6 +106,15 @@ class Shop:
         claim = {"metadata": {"name": "data"}, "spec": storage | {"resources": {"requests": {"storage": "1Gi"}}}}
         self.create("statefulsets", "db", spec=workload("db", 1) | {"volumeClaimTemplates": [claim]})
 
+    def give_database_to_operator(self) -> None:
+        """Puts the claim at the end of a chain of owners."""
+        spec = {"persistentVolumeClaimRetentionPolicy": {"whenDeleted": "Delete"}}
+        owner = owned_by(self.create_widget("db"))
+        self.api.call("PATCH", self.path("statefulsets", "db"), {"metadata": owner, "spec": spec})
+        # Without a kubelet, the controller waits for the pod, and does not get as far as the claim.
+        owner = owned_by(self.api.call("GET", self.path("statefulsets", "db")))
+        self.api.call("PATCH", self.path("persistentvolumeclaims", "data-db-0"), {"metadata": owner})
+
     def _create_application(self, name: str, replicas: int) -> None:
         """The store cannot see the owners of the encrypted Secrets, but the garbage collector can."""
         spec = workload(name, replicas) | {"strategy": {"type": "Recreate"}}

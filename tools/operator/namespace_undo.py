@@ -4,6 +4,7 @@ import base64
 import itertools
 import json
 import secrets
+import subprocess
 import time
 from pathlib import Path
 
@@ -25,7 +26,7 @@ def require(holds: object, otherwise: str) -> None:
         raise Violation(otherwise)
 
 
-def start_control_plane(cluster: Recoverable, directory: Path) -> ApiServer:
+def start_api_server(cluster: Recoverable, directory: Path) -> ApiServer:
     key = {"name": "test", "secret": base64.b64encode(secrets.token_bytes(32)).decode()}
     encryption = {
         "apiVersion": "apiserver.config.k8s.io/v1",
@@ -43,7 +44,6 @@ def start_control_plane(cluster: Recoverable, directory: Path) -> ApiServer:
     api = ApiServer(Path(cluster.program), directory / "kubernetes", flags)
     until("the API server is ready", api.is_ready, SETTLE_S, POLL_S)
     define_widgets(api)
-    api.start_controller_manager("*")
     return api
 
 
@@ -83,6 +83,8 @@ class Accident:
         self.shop.begin_deletion()
         refused = self.undo()
         require(not refused.succeeded and "still terminating" in refused.stderr, f"undo says: {refused.output}")
+        self.snapshot = f"{cluster.directory}/{shop.name}.snapshot"
+        cluster.must("snapshot", "save", self.snapshot, f"--endpoints={cluster.endpoints()}")
         self.shop.finish_deletion()
 
         self.neighbour.create("configmaps", "created")
@@ -105,6 +107,18 @@ class Accident:
         require(not refused.succeeded and "--from" in refused.stderr, f"undo says: {refused.output}")
         return self.undo(f"--from={self.cluster.backup}")
 
+    def undo_from_snapshot(self, manager: subprocess.Popen[bytes]) -> Outcome:
+        """The shop's claim has an owner, so the controller manager must stop."""
+        flag = "--controller-manager-stopped"
+        self.cluster.must("compact", str(self.revision()), f"--endpoints={self.cluster.endpoints()}")
+        refused = self.undo(f"--from={self.snapshot}")
+        require(not refused.succeeded and flag in refused.stderr, f"undo says: {refused.output}")
+        manager.kill()
+        manager.wait()
+        undone = self.undo(f"--from={self.snapshot}", flag)
+        self.shop.api.start_controller_manager("*")
+        return undone
+
     def check(self) -> None:
         check_contents(self.shop, self.expected)
         check_contents(self.neighbour, self.expected_of_neighbour)
@@ -118,21 +132,30 @@ def play(program: Path, directory: Path) -> None:
     journal = directory / "steps.log"
     with Recoverable(str(program), str(directory), size=1) as cluster:
         cluster.wait_for_backup(0)
-        api = start_control_plane(cluster, directory)
+        api = start_api_server(cluster, directory)
+        manager = api.start_controller_manager("*")
 
         # All Services are created first. The API server reserves a restored node port only at its next periodic repair,
         # and could give it to a new Service until then.
-        rounds = itertools.product(SIZES, ("history", "backup"))
+        rounds = [(SIZES[0], "snapshot"), *itertools.product(SIZES, ("history", "backup"))]
         shops = [(size, source, Shop(api, f"{source}-{size}")) for size, source in rounds]
-        for size, _, shop in shops:
+        for size, source, shop in shops:
             shop.fill(size)
+            if source == "snapshot":
+                shop.give_database_to_operator()
 
         accidents: list[Accident] = []
         for number, (size, source, shop) in enumerate(shops, 1):
             append(journal, f"step {number}: {source}_{size}")
             accident = Accident(cluster, shop)
             append(journal, "the namespace is deleted")
-            undone = accident.undo() if source == "history" else accident.undo_from_backup()
+            match source:
+                case "snapshot":
+                    undone = accident.undo_from_snapshot(manager)
+                case "backup":
+                    undone = accident.undo_from_backup()
+                case _:
+                    undone = accident.undo()
             append(journal, undone.output)
             require(undone.succeeded, "undo has failed")
             accidents.append(accident)
