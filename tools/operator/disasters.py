@@ -220,6 +220,9 @@ class Recovery:
         if world.chance(0.4):
             within(PATIENCE_S, lambda: count_set_aside() > before or not command.is_alive(), 0.005)
         else:
+            # The command may watch the backup for many seconds before it shows its question and changes anything.
+            if random.random() < 0.8:
+                within(PATIENCE_S, lambda: "Recover revision" in command.output() or not command.is_alive(), 0.02)
             # Most stages pass early, and the rest is a wait for the members to vote.
             command.ends_within(RECOVERY_S * random.random() ** 2)
         victims = some_members(world)
