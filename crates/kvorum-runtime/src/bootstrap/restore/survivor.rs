@@ -16,13 +16,12 @@ use kvorum_wal::disk::{LockError, RealDisk, RealLock, inherit_owner};
 use kvorum_wal::{Base, Recovered, SalvageError, Wal, WalError, salvage};
 
 use super::state::is_of_etcd;
-use super::{Error, ErrorKind};
+use super::{Error, ErrorKind, working_copy};
 use crate::clock;
 use crate::directory::aside;
 use crate::directory::identity::Identity;
 use crate::directory::log_disk::LogDisk;
 use crate::directory::member_folder::refuse_two_roots;
-use crate::directory::moves::copy;
 use crate::directory::places::Places;
 use crate::directory::recovery::apply_log;
 use crate::member::node_options::node_options;
@@ -182,7 +181,7 @@ fn lock(from: &Path) -> Result<Option<RealLock>, Error> {
 /// Copies the `log` or the `store` into `work`, and returns the path of the copy.
 fn copy_part(from: &Path, name: &str, work: &Path) -> Result<PathBuf, Error> {
     let to = work.join(name);
-    copy(&Places::at(from).entry(name), &to).map_err(|error| {
+    working_copy::create(&Places::at(from).entry(name), &to).map_err(|error| {
         let kind = match error.kind() {
             io::ErrorKind::NotFound => ErrorKind::Invalid,
             io::ErrorKind::StorageFull => ErrorKind::Target,
