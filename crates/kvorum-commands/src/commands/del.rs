@@ -5,6 +5,7 @@ mod portions;
 use std::ffi::OsString;
 
 use clap::Args;
+use kvorum_cli::advice;
 use kvorum_cli::escape::KeySyntax;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
@@ -126,11 +127,18 @@ async fn delete_in_portions(
 ) -> Result<(), Failure> {
     let client = client.with_timeout(args.client.timeout.unwrap_or(LONG_TIMEOUT));
     let deleted = portions::delete(&client, request).await?;
+    let compacted = if deleted.is_compacted { deleted.revision } else { 0 };
+    if !deleted.is_compacted {
+        let hint = format!(
+            "no key matches, so the history was kept; to finish an interrupted deletion, run `kvorum compact {} --physical`, \
+             which discards the history of all keys",
+            deleted.revision
+        );
+        eprintln!("{}", advice::text(&hint));
+    }
     let mut out = Output::start();
     if args.client.json() {
-        out.json(
-            &json!({"revision": deleted.revision, "deleted": deleted.keys, "compacted": deleted.revision}),
-        )?;
+        out.json(&json!({"revision": deleted.revision, "deleted": deleted.keys, "compacted": compacted}))?;
     } else {
         out.line(deleted.keys.to_string().as_bytes())?;
     }

@@ -103,10 +103,12 @@ async fn portions_need_the_permission_to_compact_and_a_second_run_finishes_the_f
 
     // A run that is interrupted before its last compaction leaves this state.
     assert_eq!(kvorum("del k/1 --user app:a").await.stdout, "1\n");
-    assert_eq!(
-        kvorum("del --prefix k/ --in-portions --user root:r").await.stdout,
-        "0\n"
-    );
+    let again = kvorum("del --prefix k/ --in-portions --user root:r").await;
+    assert_eq!(again.stdout, "0\n");
+    assert!(again.stderr.contains("kvorum compact 3 --physical"), "{again:?}");
+    // A mistyped prefix looks the same, so the history stays until the user runs that command.
+    assert_eq!(kvorum("get k/1 --at 2 --user root:r").await.code, Some(0));
+    kvorum("compact 3 --physical --user root:r").await;
     kvorum("get k/1 --at 2 --user root:r")
         .await
         .failed(1, &["compacted"]);

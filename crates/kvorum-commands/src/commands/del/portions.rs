@@ -1,6 +1,7 @@
 //! Deletes a range on a full disk: a few keys at a time, each time with a compaction that frees their space.
 //!
-//! The only state is in the store, so a second run finishes an interrupted one.
+//! The only state is in the store, so a second run finishes an interrupted one. If no key is left, only the last compaction
+//! is missing. That is left to the user, because a mistyped prefix looks the same.
 
 use std::time::{Duration, Instant};
 
@@ -26,8 +27,9 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// What a run has done.
 pub(super) struct Deleted {
     pub(super) keys: i64,
-    /// The history is compacted up to this revision.
     pub(super) revision: i64,
+    /// Whether the history is compacted up to that revision.
+    pub(super) is_compacted: bool,
 }
 
 /// The first keys of a range.
@@ -37,7 +39,7 @@ struct Portion {
     bytes: usize,
 }
 
-/// Deletes the range of `request`, and discards the history of all keys.
+/// Deletes the range of `request`, and discards the history of all keys. Does nothing if the range is empty.
 pub(super) async fn delete(client: &Client, request: DeleteRangeRequest) -> Result<Deleted, Failure> {
     let counting = RangeRequest {
         count_only: true,
@@ -47,7 +49,11 @@ pub(super) async fn delete(client: &Client, request: DeleteRangeRequest) -> Resu
     let mut deleted = Deleted {
         keys: 0,
         revision: revision(counted.header.as_ref()),
+        is_compacted: counted.count > 0,
     };
+    if counted.count == 0 {
+        return Ok(deleted);
+    }
 
     // A compaction comes first. It shows that the user may compact, and frees what an interrupted run has deleted.
     compact(client, deleted.revision).await.map_err(|error| {
