@@ -124,6 +124,11 @@ pub(crate) fn entry_examples() -> Vec<Vec<u8>> {
     for content in [
         Content::Note(Note::Size(size)),
         Content::Note(Note::StandbyOf(sources)),
+        Content::Note(Note::Quotas(kvorum_model::Quotas {
+            changes: 1,
+            quota_bytes: Some(5 << 30),
+            soft_quota_bytes: 4 << 30,
+        })),
         Content::WallClock { unix_ms: 1 << 40 },
     ] {
         examples.push(LogEntry::new(first.origin, content).encode().to_vec());

@@ -138,6 +138,43 @@ pub enum Note {
     Size(ClusterSize),
     /// The values of `--standby-of` under which a site has learned the addresses of its primary.
     StandbyOf(AgreedSources),
+    /// The limits on the size of the store.
+    Quotas(Quotas),
+}
+
+/// The limits on the size of the store that an operator has set for the whole cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Quotas {
+    /// How often the note has changed. Of two proposals with the same number, the first one counts.
+    pub changes: u32,
+    /// The quota, where 0 is no limit. With `None`, each member's own option counts.
+    pub quota_bytes: Option<u64>,
+    /// The size from which the prefix that fills the store is refused, or 0.
+    pub soft_quota_bytes: u64,
+}
+
+impl Quotas {
+    fn write(&self, out: &mut impl Sink) {
+        out.u32(self.changes);
+        out.u64(self.soft_quota_bytes);
+        out.u8(self.quota_bytes.is_some().into());
+        if let Some(bytes) = self.quota_bytes {
+            out.u64(bytes);
+        }
+    }
+
+    fn read(reader: &mut Reader) -> Result<Quotas, DecodeError> {
+        const WHAT: &str = "the quotas";
+        Ok(Quotas {
+            changes: reader.u32(WHAT)?,
+            soft_quota_bytes: reader.u64(WHAT)?,
+            quota_bytes: match reader.u8(WHAT)? {
+                0 => None,
+                1 => Some(reader.u64(WHAT)?),
+                _ => return Err(reader.malformed(WHAT)),
+            },
+        })
+    }
 }
 
 /// How many members a cluster wants. The greater of two values is the newer one.
@@ -188,12 +225,15 @@ impl Note {
     pub const SIZE: u8 = 4;
     /// The kind of [`Note::StandbyOf`].
     pub const STANDBY_OF: u8 = 5;
+    /// The kind of [`Note::Quotas`].
+    pub const QUOTAS: u8 = 6;
 
     /// Its number among the kinds of `ClusterSetting`.
     pub fn kind(&self) -> u8 {
         match self {
             Note::Size(_) => Note::SIZE,
             Note::StandbyOf(_) => Note::STANDBY_OF,
+            Note::Quotas(_) => Note::QUOTAS,
         }
     }
 
@@ -201,6 +241,7 @@ impl Note {
         match self {
             Note::Size(_) => 7,
             Note::StandbyOf(_) => 9,
+            Note::Quotas(_) => 10,
         }
     }
 
@@ -210,6 +251,9 @@ impl Note {
             Note::Size(size) => matches!(present, Note::Size(present) if size > present),
             Note::StandbyOf(sources) => {
                 matches!(present, Note::StandbyOf(present) if sources.changes > present.changes)
+            }
+            Note::Quotas(quotas) => {
+                matches!(present, Note::Quotas(present) if quotas.changes > present.changes)
             }
         }
     }
@@ -222,6 +266,7 @@ impl Note {
                 out.u8(size.members);
             }
             Note::StandbyOf(sources) => sources.write(out),
+            Note::Quotas(quotas) => quotas.write(out),
         }
     }
 
@@ -232,6 +277,7 @@ impl Note {
                 members: reader.u8("the size")?,
             })),
             Note::STANDBY_OF => AgreedSources::read(reader).map(Note::StandbyOf),
+            Note::QUOTAS => Quotas::read(reader).map(Note::Quotas),
             kind => Err(DecodeError::Newer {
                 what: "cluster setting",
                 value: kind.into(),
@@ -273,6 +319,11 @@ mod tests {
             changes: 2,
             by_member: [("b".to_owned(), "a".to_owned())].into(),
         };
+        let quotas = Quotas {
+            changes: 2,
+            quota_bytes: Some(5),
+            soft_quota_bytes: 4,
+        };
         let kinds: [(Content, &[u8]); _] = [
             (
                 Command::ClusterSetting(crate::Setting::FeatureLevel(7)).into(),
@@ -282,6 +333,12 @@ mod tests {
             (
                 Content::Note(Note::StandbyOf(sources)),
                 &[11, 5, 2, 0, 0, 0, 1, 0, 0, 0, 1, 0, 0, 0, b'b', 1, 0, 0, 0, b'a'],
+            ),
+            (
+                Content::Note(Note::Quotas(quotas)),
+                &[
+                    11, 6, 2, 0, 0, 0, 4, 0, 0, 0, 0, 0, 0, 0, 1, 5, 0, 0, 0, 0, 0, 0, 0,
+                ],
             ),
             (Content::StandbyPart(Bytes::from_static(&[8, 9])), &[25, 8, 9]),
             (Content::StandbyPart(Bytes::new()), &[25]),

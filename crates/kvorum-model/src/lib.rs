@@ -22,7 +22,7 @@ pub use codec::{DecodeError, SizedCommand};
 pub use command::{
     Alarm, Command, LeaseProof, LeaseRemainder, MemberRecord, Origin, Reply, SessionRef, Setting,
 };
-pub use entry::{AgreedSources, ClusterSize, Content, LogEntry, Note};
+pub use entry::{AgreedSources, ClusterSize, Content, LogEntry, Note, Quotas};
 pub use error::{Error, ErrorKind};
 #[allow(deprecated)]
 pub use released::Envelope;

@@ -295,7 +295,7 @@ impl ClusterState {
         self.put_member(&member, writes);
     }
 
-    /// The writes after which the store knows no member, none that was removed, no alarm, no join token and no note.
+    /// The writes after which the store knows no member, none that was removed, no alarm, no join token and no note about members.
     pub(crate) fn forget(&self) -> Vec<Write> {
         let members = self.members.keys().map(|id| id_key(MEMBER, *id));
         let removed = self.removed.iter().map(|id| id_key(REMOVED, *id));
@@ -307,7 +307,7 @@ impl ClusterState {
             .chain(removed)
             .chain(alarms)
             .chain(self.join_tokens.keys())
-            .chain(self.notes().keys())
+            .chain(self.notes().erased_keys())
             .map(|key| (key, None))
             .collect()
     }

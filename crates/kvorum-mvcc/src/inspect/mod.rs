@@ -3,7 +3,10 @@
 //! Each answer comes from one view, and covers only the key ranges of a [`Scope`]. The work of a call is bounded: an
 //! incomplete answer names the place to go on from. Nothing here is replicated.
 
+mod census;
+mod compression;
 mod folders;
+mod main_prefix;
 mod past;
 pub(crate) mod replaced;
 mod search;
@@ -18,7 +21,9 @@ use bytes::Bytes;
 use kvorum_model::{KeyRange, Revision};
 use kvorum_store::{Store, StoreError, StoreIter, View};
 
+pub use self::census::Census;
 pub use self::folders::{Child, Folder};
+pub use self::main_prefix::MainPrefix;
 pub use self::past::{Difference, Span, Version};
 pub use self::search::{Match, Query};
 pub use self::usage::{Size, Usage};

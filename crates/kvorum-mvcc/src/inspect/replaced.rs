@@ -15,17 +15,21 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::walk::{Versions, Work, each_key};
 use super::{Inspector, Scope};
 
+/// The work for one part of the survey.
+const SURVEY_STEPS: u64 = if cfg!(test) { 10 } else { 60_000 };
 /// The finest step, in bytes.
 const STEP_MIN: u64 = if cfg!(test) { 1 } else { 32 * 1024 };
 /// Memory of the sample, in bytes. Above it, the step doubles.
 const MEMORY_MAX: usize = if cfg!(test) { 256 * 1024 } else { 2 << 20 };
 
-struct Taken {
+pub(super) struct Taken {
     /// The revision that replaced the version.
-    revision: Revision,
-    key: Box<[u8]>,
+    pub revision: Revision,
+    pub key: Box<[u8]>,
+    /// The size of the version's key and value.
+    pub version_bytes: u64,
     /// The bytes that it stands for.
-    bytes: u64,
+    pub bytes: u64,
 }
 
 /// Picks versions at random distances, so that a load with a period does not mislead it.
@@ -78,10 +82,15 @@ struct Sample {
 }
 
 impl Sample {
-    fn add(&mut self, revision: Revision, key: &[u8], bytes: u64) {
+    fn add(&mut self, revision: Revision, key: &[u8], version_bytes: u64, bytes: u64) {
         let key: Box<[u8]> = key.into();
         self.memory += size_of::<Taken>() + key.len();
-        self.taken.push(Taken { revision, key, bytes });
+        self.taken.push(Taken {
+            revision,
+            key,
+            version_bytes,
+            bytes,
+        });
         while self.memory > MEMORY_MAX {
             self.step *= 2;
             let (mut picker, step) = (Picker::new(self.step), self.step);
@@ -160,7 +169,7 @@ impl Sampler {
         if self.picker.is_due(bytes) {
             let mut sample = self.replaced.sample();
             let weight = self.picker.pick(sample.step);
-            sample.add(revision, key, weight);
+            sample.add(revision, key, bytes, weight);
         }
     }
 
@@ -201,8 +210,9 @@ impl Inspector {
         Ok(None)
     }
 
-    /// Does a part of the survey. Returns whether the sample is complete.
-    pub(super) fn survey(&self, work: &mut Work) -> Result<bool, StoreError> {
+    /// Adds a part of the history from before this member's start to the sample. Returns whether the sample is complete.
+    pub fn survey(&self) -> Result<bool, StoreError> {
+        let work = &mut Work::new(SURVEY_STEPS);
         let replaced = self.source.replaced();
         let mut state = replaced.survey.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(survey) = state.as_mut().filter(|survey| survey.until > self.oldest()) else {
@@ -220,7 +230,7 @@ impl Inspector {
                 survey.next.1 = revision - 1;
                 if let weight @ 1.. = survey.picker.weigh(bytes, step) {
                     let mut sample = replaced.sample();
-                    sample.add(revision, key, weight);
+                    sample.add(revision, key, bytes, weight);
                     step = sample.step;
                 }
             })?;
@@ -233,12 +243,12 @@ impl Inspector {
         Ok(state.is_none())
     }
 
-    /// Visits the keys of the sample in a scope, with the bytes that they stand for.
-    pub(super) fn each_sampled(&self, scope: &Scope, mut visit: impl FnMut(&[u8], u64)) {
+    /// Visits the versions of the sample in a scope.
+    pub(super) fn each_sampled(&self, scope: &Scope, mut visit: impl FnMut(&Taken)) {
         let kept = self.compacted + 1..=self.revision;
         for taken in &self.source.replaced().sample().taken {
             if kept.contains(&taken.revision) && scope.contains(&taken.key) {
-                visit(&taken.key, taken.bytes);
+                visit(taken);
             }
         }
     }

@@ -412,3 +412,31 @@ fn old_times_become_coarse_and_a_restart_changes_no_digest() {
     let marks = crate::records::prefixed(&world.machine.store().view(), b"mr").count();
     assert!(marks <= 64, "{marks}");
 }
+
+#[test]
+fn census_counts_overhead_and_compression() {
+    let mut world = World::new();
+    let mut random = Random::new(1);
+    for number in 0..5000 {
+        world.put(format!("tiny/{number}").as_bytes(), b"");
+    }
+    for number in 0..40 {
+        let noise = Vec::from_iter((0..2500).map(|_| random.next() as u8));
+        world.put(format!("noise/{number}").as_bytes(), &noise);
+        world.put(format!("zeros/{number}").as_bytes(), &[0; 50_000]);
+    }
+    let main = |unflushed_bytes| {
+        let census = world
+            .inspector()
+            .census(&Scope::prefix(Bytes::new()), unflushed_bytes);
+        Vec::from_iter(
+            census
+                .unwrap()
+                .main_prefixes()
+                .into_iter()
+                .map(|prefix| prefix.path),
+        )
+    };
+    assert_eq!(main(0), ["tiny/", "noise/"]);
+    assert_eq!(main(u64::MAX), ["zeros/", "tiny/"]);
+}

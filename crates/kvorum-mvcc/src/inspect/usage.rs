@@ -11,9 +11,8 @@ use super::walk::{Work, each_key};
 use super::{ANSWER_BYTES_MAX, Inspector, Part, Scope};
 use crate::read::ReadError;
 
-/// The work for counting the history exactly, for a part of the survey, and for the live keys.
+/// The work for counting the history exactly, and for the live keys.
 const EXACT_STEPS: u64 = if cfg!(test) { 40 } else { 30_000 };
-const SURVEY_STEPS: u64 = if cfg!(test) { 10 } else { 60_000 };
 const LIVE_STEPS: u64 = 4_000_000;
 
 /// The bytes of the keys and values of a key or folder.
@@ -211,9 +210,9 @@ impl Inspector {
                 .is_some();
         }
         if usage.is_history_estimated {
-            usage.is_history_partial = !self.survey(&mut Work::new(SURVEY_STEPS))?;
+            usage.is_history_partial = !self.survey()?;
             history.clear();
-            self.each_sampled(scope, |key, bytes| add(&mut history, key, bytes));
+            self.each_sampled(scope, |taken| add(&mut history, &taken.key, taken.bytes));
         }
         Ok(history)
     }

@@ -37,6 +37,10 @@ impl Work {
         }
     }
 
+    pub fn unbounded() -> Work {
+        Work::new(u64::MAX / 2)
+    }
+
     /// The bound of a call that can be resumed.
     pub fn of_a_part() -> Work {
         Work::new(if cfg!(test) { 12 } else { 250_000 })

@@ -53,6 +53,7 @@ impl<S: Store> StateMachine<S> {
             feature_level: old.feature_level,
             ..ClusterState::default()
         };
+        *cluster.notes_mut() = old.notes().restored();
         cluster.settings.key_bytes_max = cluster.settings.key_bytes_max.max(founding.key_bytes_min);
         for (alarm, member) in old.alarms.iter().filter(|_| founding.keeps_alarms) {
             cluster.set_alarm(*alarm, *member, true, &mut writes);
