@@ -14,7 +14,11 @@ mod revocation;
 mod settings;
 pub mod site;
 mod site_claim;
+mod soft_quota;
+mod space_monitor;
+mod space_report;
 pub mod standby;
+mod turns;
 mod withdrawal;
 
 use std::collections::BTreeMap;
@@ -36,6 +40,7 @@ use self::access::answers::Answer;
 use self::access::reads::Reads;
 use self::conditions::Conditions;
 use self::peers::PeerCalls;
+use self::quota::{Applicant, NearLimit};
 use self::report::Reporter;
 use self::site::AskSites;
 use self::standby::AskSource;
@@ -45,11 +50,12 @@ use crate::auth::jwt::Jwt;
 use crate::context::Context;
 use crate::errors::{ReadError, WriteError, no_room_for_deletion, not_by_learner};
 use crate::memory::write_budget::WriteBudget;
-use crate::memory::write_queue::{BYPASS_BYTES_MAX, NoTurn, Turn};
+use crate::memory::write_queue::Turn;
 use crate::methods::rpc::Rpc;
 use crate::metrics::{Metrics, SLOW_READ_INDEX};
 use crate::replica::handle::ReplicaHandle;
 use crate::replica::watching::WatchHandle;
+use crate::space::advice::Refusal;
 
 /// Bytes that etcd's quota counts for each record in addition to its key and value.
 const RECORD_OVERHEAD_BYTES: usize = 256;
@@ -160,7 +166,7 @@ impl Core {
         limits.request_bytes_max += extra_bytes.min(48 * 1024);
         context.audit.writes(&command);
         let result = self
-            .check_and_propose(context, &command, limits, &mut unread)
+            .check_and_propose(context, &command, limits, &mut unread, &mut None)
             .await;
         context.audit.wrote(&command, &result);
         // The caller's next attempt is told where writes go now.
@@ -183,10 +189,11 @@ impl Core {
         in_parts: bool,
     ) -> Result<Answer, Status> {
         let mut unread = None;
+        let mut refusal = None;
         context.audit.writes(&command);
         let limits = context.limits(&self.handle);
         let result = self
-            .check_and_propose(context, &command, limits, &mut unread)
+            .check_and_propose(context, &command, limits, &mut unread, &mut refusal)
             .await;
         context.audit.wrote(&command, &result);
         if self.met_a_switch(&result) {
@@ -199,17 +206,19 @@ impl Core {
                 Err(WriteError::Refused(Error::NoSpace)) if !command.needs_space() => {
                     Err(no_room_for_deletion())
                 }
-                Err(error) => Err(error.into()),
+                Err(error) => Err(refusal.map_or_else(|| error.into(), |refusal| Status::from(*refusal))),
             },
         }
     }
 
+    /// Sets `unread` if the applier has not read the answer, and `refusal` if the soft quota is the reason of the error.
     async fn check_and_propose(
         &self,
         context: &Context,
         command: &Command,
         limits: CommandLimits,
         unread: &mut Option<Box<Unread>>,
+        refusal: &mut Option<Box<Refusal>>,
     ) -> Result<Applied, WriteError> {
         context.check_leader_for_write(&self.handle)?;
         let sized = SizedCommand::new(command);
@@ -218,16 +227,35 @@ impl Core {
             .permit_command(context, command, &limits)
             .await
             .map_err(WriteError::Refused)?;
-        let stored_bytes = sized.encoded_len() + RECORD_OVERHEAD_BYTES;
-        if command.needs_space() && !self.is_within_quota(stored_bytes) {
-            Box::pin(self.await_room(stored_bytes, context.deadline)).await?;
-        }
-        let turn = match sized.encoded_len() {
-            // An oversized write need not wait for its error.
-            bytes if bytes <= BYPASS_BYTES_MAX || bytes > limits.request_bytes_max => None,
-            // Boxed, so that the future of a put stays small.
-            bytes => Some(Box::pin(self.turn(context, bytes)).await?),
+        let cost = self.cost_of(command, sized.encoded_len());
+        // An oversized write need not wait for its error. The waits are boxed, so that the future of a put stays small.
+        let turns = if cost.needs_turn() && sized.encoded_len() <= limits.request_bytes_max {
+            Box::pin(self.turns(context, cost, limits.request_bytes_max)).await?
+        } else {
+            Vec::new()
         };
+
+        // The room is checked after the turn, because the writes ahead may have taken it.
+        let _claim = match command
+            .needs_space()
+            .then(|| self.admit_at_once(cost.stored_bytes))
+        {
+            None => None,
+            Some(Ok(claim)) => claim,
+            Some(Err(NearLimit)) => {
+                let write = Applicant {
+                    context,
+                    command,
+                    caller: caller.as_ref(),
+                    bytes: (cost.bytes + RECORD_OVERHEAD_BYTES) as u64,
+                    claimed_bytes: cost.stored_bytes,
+                };
+                Box::pin(self.await_room(write))
+                    .await
+                    .map_err(|why| why.into_error(refusal))?
+            }
+        };
+
         let (session, deadline) = (context.session, context.deadline);
         let mut result = self
             .handle
@@ -259,10 +287,8 @@ impl Core {
         if !matches!(result, Ok(_) | Err(WriteError::Refused(_))) {
             self.metrics.proposals_failed.add_one();
         }
-        if let Some(turn) = turn
-            && result.is_ok()
-        {
-            turn.applied();
+        if result.is_ok() {
+            turns.into_iter().for_each(Turn::applied);
         }
         result
     }
@@ -277,15 +303,6 @@ impl Core {
                 ..
             })
         ) && self.handle.state().is_following()
-    }
-
-    /// Waits until a large write may be proposed.
-    async fn turn(&self, context: &Context, bytes: usize) -> Result<Turn<'_>, WriteError> {
-        let turn = self.writes.turn(bytes, context.deadline).await;
-        turn.map_err(|why| match why {
-            NoTurn::Late if self.handle.leader() == 0 => WriteError::NoLeader,
-            NoTurn::Late | NoTurn::Full => WriteError::Overloaded,
-        })
     }
 
     /// Whether this member has a full disk and is not the leader. Such a member delegates writes to the leader. (A

@@ -29,6 +29,7 @@ mod mutex;
 pub mod names;
 pub mod released;
 pub mod replica;
+pub mod space;
 pub mod time;
 pub mod versions;
 
@@ -47,6 +48,7 @@ mod tests {
         "methods",
         "condition",
         "limits",
+        "space",
         "activity",
         "fair",
         "auth",

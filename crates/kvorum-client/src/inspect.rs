@@ -52,6 +52,15 @@ impl Inspect {
         self.read("/kvorum.v1.Inspect/Usage", request).await
     }
 
+    /// Like [`Self::usage`], with the main prefixes. It is internal to kvorum.
+    #[doc(hidden)]
+    pub async fn current_usage(
+        &self,
+        request: current::UsageRequest,
+    ) -> Result<current::UsageResponse, Error> {
+        self.read("/kvorum.v1.Inspect/Usage", request).await
+    }
+
     /// The revision at a time, or the time of a revision.
     pub async fn moment(&self, request: v1::MomentRequest) -> Result<v1::MomentResponse, Error> {
         self.read("/kvorum.v1.Inspect/Moment", request).await

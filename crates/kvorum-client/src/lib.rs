@@ -169,9 +169,10 @@ pub mod proto {
     #[doc(hidden)]
     pub mod current {
         pub use kvorum_proto::current::{
-            BackupStatus, CheckupResponse, Difference, Finding, Holder, Login, Member, MemberReport, Role,
-            StatusResponse, Suffrage, TopResponse, UndoResponse, UndoStep, Version, finding, member_report,
-            undo_step,
+            BackupStatus, CheckupResponse, Difference, Finding, Holder, Login, MainPrefix, Member,
+            MemberReport, QuotaChange, QuotaStatus, Role, SetSettingsRequest, SettingsResponse,
+            StatusResponse, Suffrage, TopResponse, UndoResponse, UndoStep, UsageRequest, UsageResponse,
+            Version, finding, member_report, undo_step,
         };
     }
 }

@@ -41,18 +41,30 @@ const GROWN: &[(&str, i32)] = &[
     ("MemberReport", 18),
     ("PeerReportResponse", 3),
     ("PermitsResponse", 5),
+    ("SetSettingsRequest", 2),
+    ("SettingsResponse", 6),
     ("StatusResponse", 60),
     ("SurveyRequest", 1),
     ("SurveyResponse", 11),
     ("TopResponse", 10),
     ("UndoResponse", 4),
     ("UndoStep", 2),
+    ("UsageRequest", 2),
+    ("UsageResponse", 8),
     ("Version", 9),
     ("VersionsResponse", 2),
 ];
 
 /// The messages that only new fields use. They have no released form, and so may grow freely.
-const INTERNAL: &[&str] = &["DataExtent", "Holder", "Login", "MemberCondition"];
+const INTERNAL: &[&str] = &[
+    "DataExtent",
+    "Holder",
+    "Login",
+    "MainPrefix",
+    "MemberCondition",
+    "QuotaChange",
+    "QuotaStatus",
+];
 
 fn last_released_field(message: &str) -> Option<i32> {
     GROWN

@@ -150,13 +150,14 @@ impl Member {
         let background = move |worker| {
             let pending = pending.clone();
             let repair = (worker == 0).then(|| crate::threads::permissions::revoke_keyless(handle.clone()));
-            let monitor = (worker == 0).then(|| monitored.clone().monitor_limits());
+            let monitored = (worker == 0).then(|| monitored.clone());
             async move {
                 if let Some(repair) = repair {
                     tokio::spawn(repair);
                 }
-                if let Some(monitor) = monitor {
-                    tokio::spawn(monitor);
+                if let Some(core) = monitored {
+                    tokio::spawn(core.clone().monitor_limits());
+                    tokio::spawn(core.monitor_space());
                 }
                 pending.dispatch(worker).await
             }

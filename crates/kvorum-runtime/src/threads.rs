@@ -1,6 +1,7 @@
 //! The threads of a member that run its replica, log and applier, and the tasks that look after them.
 
 pub(crate) mod apply;
+pub(crate) mod apply_fill;
 pub(crate) mod apply_space;
 pub(crate) mod compactor;
 pub(crate) mod delays;

@@ -73,7 +73,7 @@ impl MaintenanceService {
             db_size_in_use: db_bytes.min(core.handle.store_bytes_in_use().max(DB_BYTES_MIN) as i64),
             is_learner: status.is_learner(),
             storage_version: storage_version(&core.options.etcd.version),
-            db_size_quota: core.options.quota.bytes as i64,
+            db_size_quota: core.space_limits().quota_bytes as i64,
             downgrade_info: Some(pb::DowngradeInfo::default()),
         }
     }

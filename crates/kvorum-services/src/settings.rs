@@ -3,15 +3,17 @@
 //! Two changes may pass their checks at the same time. The later entry then sets a history that is no shorter than the one its
 //! caller has seen or accepted, and the state machine keeps the higher limit on keys.
 
+mod quotas;
+
 use kvorum_api::audit::Subject;
 use kvorum_api::core::Core;
 use kvorum_api::grpc::service::Service;
 use kvorum_api::rpc;
 use kvorum_model::limits::KEY_BYTES_CEILING;
-use kvorum_model::{Command, Setting};
+use kvorum_model::{Command, Quotas, Setting};
 use kvorum_mvcc::{FEATURE_LEVEL, Settings};
 use kvorum_node::Upgrade;
-use kvorum_proto::kvorum::v1::{GetSettingsRequest, SetSettingsRequest, SettingsResponse, SharedSettings};
+use kvorum_proto::current::{GetSettingsRequest, SetSettingsRequest, SettingsResponse, SharedSettings};
 use kvorum_proto::{Outcome, refused};
 use tonic::{Request, Status};
 
@@ -38,7 +40,11 @@ async fn get(core: &Core, request: Request<GetSettingsRequest>) -> Result<Settin
 async fn set(core: &Core, request: Request<SetSettingsRequest>) -> Result<SettingsResponse, Status> {
     let context = Context::of(&request, &core.handle)?;
     let changes = check(core, &context, request.get_ref()).await;
-    for change in changes.map_err(|status| Outcome::NotApplied.mark(status))? {
+    let changes = changes.map_err(|status| Outcome::NotApplied.mark(status))?;
+    if let Some(wanted) = changes.quotas {
+        quotas::write(core, &context, wanted).await?;
+    }
+    for change in changes.settings {
         let applied = core
             .write(&context, Command::ClusterSetting(change.clone()))
             .await?;
@@ -48,7 +54,13 @@ async fn set(core: &Core, request: Request<SetSettingsRequest>) -> Result<Settin
     Ok(response(core))
 }
 
-async fn check(core: &Core, context: &Context, request: &SetSettingsRequest) -> Result<Vec<Setting>, Status> {
+/// What a request changes.
+struct Changes {
+    settings: Vec<Setting>,
+    quotas: Option<Quotas>,
+}
+
+async fn check(core: &Core, context: &Context, request: &SetSettingsRequest) -> Result<Changes, Status> {
     core.require_token(context, Subject::Nothing)?;
     core.require_admin(context, Subject::Nothing).await?;
     core.barrier(context).await?;
@@ -62,13 +74,17 @@ async fn check(core: &Core, context: &Context, request: &SetSettingsRequest) -> 
     {
         return Err(core.handle.standby_refusal());
     }
+    let quotas = quotas::changed(core, request.quotas.unwrap_or_default())?;
     // An older version could not take the change back.
-    if !changes.is_empty() && is_upgrading(core) {
+    if (!changes.is_empty() || quotas.is_some()) && is_upgrading(core) {
         return Err(Status::failed_precondition(
             "kvorum: cannot change settings while an upgrade is not finished; see `kvorum upgrade status`",
         ));
     }
-    Ok(changes)
+    Ok(Changes {
+        settings: changes,
+        quotas,
+    })
 }
 
 /// The entries that lead from the `current` settings to those of the request.
@@ -125,6 +141,7 @@ fn response(core: &Core) -> SettingsResponse {
         compacts_as_etcd: core.options.etcd.compaction.is_some(),
         is_standby: core.handle.state().is_following(),
         is_upgrading: is_upgrading(core),
+        quotas: Some(core.conditions().quota_status()),
     }
 }
 
@@ -146,6 +163,7 @@ mod tests {
             &SetSettingsRequest {
                 settings,
                 shortens_history_ms,
+                quotas: None,
             },
         )
         .is_ok()

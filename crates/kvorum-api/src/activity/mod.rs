@@ -64,7 +64,7 @@ pub struct Activity {
     /// The connections of clients, once their port is open.
     pub client_port: OnceLock<Arc<Traffic>>,
     pub(crate) released: ActivitySlots,
-    /// When the log last named the largest prefixes.
+    /// When the log last reported a refusal for a quota.
     quota_logged: Mutex<Option<Instant>>,
     /// The free space of the log's or the store's disk, whichever has less, in bytes; 0 if it is not known.
     pub disk_free_bytes: AtomicU64,

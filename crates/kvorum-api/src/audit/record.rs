@@ -203,6 +203,10 @@ pub(super) struct Target {
     history_ms: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     key_bytes_max: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) quota_bytes: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) soft_quota_bytes: Option<u64>,
 }
 
 fn is_zero(number: &usize) -> bool {

@@ -102,6 +102,15 @@ impl RequestAudit {
         }
     }
 
+    /// Records the quotas that a change asks for. The released [`Subject`] has no variant for them.
+    pub(crate) fn sets_quotas(&self, quotas: kvorum_model::Quotas) {
+        if let Some(entry) = &self.0 {
+            let mut notes = entry.notes();
+            notes.target.quota_bytes = quotas.quota_bytes;
+            notes.target.soft_quota_bytes = Some(quotas.soft_quota_bytes);
+        }
+    }
+
     /// Records that this member has checked the login alone, for calls about the state of members.
     pub(crate) fn status_only(&self) {
         if let Some(entry) = &self.0 {

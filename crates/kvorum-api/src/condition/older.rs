@@ -33,6 +33,7 @@ pub(super) fn is_error(condition: Condition, occasion: Occasion) -> bool {
             false
         }
         Condition::StandbyUnavailable | Condition::StandbyNotPromotable | Condition::DuplicateSite => false,
+        Condition::SpaceLow | Condition::PrefixRefused => false,
         Condition::LowDisk | Condition::NearLimit | Condition::ClientLeak => occasion == Occasion::Checkup,
         _ => true,
     }

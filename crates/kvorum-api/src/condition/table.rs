@@ -126,7 +126,7 @@ conditions! {
         refusing: Some("quota"),
         alert: Some("KvorumMemberRefusing"),
         problem: "{member} has reached its quota.",
-        advice: "Delete keys, then run `kvorum compact REVISION` and `kvorum defrag`; or raise the quota.",
+        advice: "Delete keys, then run `kvorum compact REVISION` and `kvorum defrag`; or run `kvorum settings set quota SIZE`.",
         command: "kvorum du",
         ..critical("quota")
     },
@@ -306,6 +306,23 @@ conditions! {
         alert: Some("KvorumMemberCannotCatchUp"),
         ..Condition::Other.row()
     },
+    /// It has refused a put because of the soft quota, within the last 15 minutes. Other prefixes are served, so it fails no check.
+    PrefixRefused => Row {
+        alert: Some("KvorumPrefixRefused"),
+        problem: "{member} has refused puts because of the soft quota.",
+        advice: "Puts resume by themselves when the store shrinks. This finding ends 15 minutes after the last refusal.",
+        command: "kvorum du",
+        ..critical("prefix-refused")
+    },
+    /// Its store has reached four fifths of the soft quota, or else of the quota.
+    SpaceLow => Row {
+        alert: Some("KvorumSpaceLow"),
+        code: "quota",
+        problem: "The store of {member} is close to a quota.",
+        advice: "Delete what is not needed, and run `kvorum compact REVISION`; or raise the quota.",
+        command: "kvorum du",
+        ..warning("space-low")
+    },
     /// A disk has few free bytes or inodes.
     LowDisk => Row {
         alert: Some("KvorumDiskLow"),
@@ -328,7 +345,7 @@ conditions! {
     NearLimit => Row {
         problem: "The clients of {member} are close to a limit.",
         cause: "It reports: {details}.",
-        advice: "Look for a client that holds more than it needs. If there is none, raise --memory-budget, --connections-max for connections, or --requests-max for pending requests.",
+        advice: "Look for a client that holds more than it needs. If there is none, raise --memory-budget, --connections-max for connections, or --requests-max for pending requests. Leases are never refused, so revoke those that a client has leaked.",
         command: "kvorum top",
         ..warning("near-limit")
     },

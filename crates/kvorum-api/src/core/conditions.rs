@@ -24,7 +24,7 @@ pub struct Conditions {
     pub handle: ReplicaHandle,
     /// The audit log.
     pub audit: Audit,
-    /// The limit of the store.
+    /// This member's own limit of the store.
     pub quota: Quota,
     /// Detects what only the runtime can see: in the peers, the backup and the data directory.
     pub of_runtime: Detect,
@@ -78,6 +78,8 @@ impl Conditions {
             }),
             Condition::Quota => self.quota_reached().filter(|_| !self.quota.alarm_stays),
             Condition::QuotaBeforeAlarm => self.quota_reached().filter(|_| self.quota.alarm_stays),
+            Condition::PrefixRefused => self.recent_refusal(),
+            Condition::SpaceLow => self.low_space(),
             Condition::NoSpaceAlarm => {
                 self.alarm(Alarm::NoSpace, "NOSPACE, because the store has passed its quota")
             }
@@ -108,8 +110,9 @@ impl Conditions {
     }
 
     fn quota_reached(&self) -> Option<String> {
-        let quota = self.quota.bytes as u64;
-        (quota > 0 && self.handle.charged_bytes() >= quota)
+        self.handle
+            .space_limits(self.quota.bytes as u64)
+            .is_full_at(self.handle.charged_bytes())
             .then(|| "writes that need space are refused".to_owned())
     }
 

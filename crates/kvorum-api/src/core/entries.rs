@@ -1,6 +1,6 @@
 //! Writes an administrator's entry that need not be a command.
 
-use kvorum_model::{Content, Error};
+use kvorum_model::{Content, Error, Note};
 use kvorum_mvcc::Applied;
 
 use super::{Core, delegation};
@@ -15,6 +15,9 @@ impl Core {
             return self.write(context, command).await;
         }
         context.audit.administers(Subject::Nothing);
+        if let Content::Note(Note::Quotas(quotas)) = content {
+            context.audit.sets_quotas(quotas);
+        }
         let result = self.propose_as_admin(context, content).await;
         context.audit.changed(Subject::Nothing, &result);
         result

@@ -17,6 +17,12 @@ use crate::replica::watching::watchers_max;
 /// The use that gets a warning. The share of a single connection ends above it, at 77 % in the case of streams.
 const WARNING_PERCENT: u64 = 70;
 
+/// The memory of one lease, in bytes.
+const LEASE_BYTES: usize = 275;
+/// Leases should stay within this part of the memory budget: one in so many bytes. No grant is refused, because that would stop
+/// everybody's locks.
+const LEASES_PART: usize = 4;
+
 /// How much of one resource is in use.
 struct Usage {
     /// The label `resource` of the metrics.
@@ -91,6 +97,12 @@ impl Core {
                 name: "sessions",
                 used: self.handle.store_metrics().sessions,
                 max: SESSIONS_MAX as u64,
+                largest: None,
+            },
+            Usage {
+                name: "leases",
+                used: self.handle.status().leases as u64,
+                max: (self.options.memory_budget / LEASES_PART / LEASE_BYTES) as u64,
                 largest: None,
             },
         ];

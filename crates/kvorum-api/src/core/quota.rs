@@ -1,47 +1,176 @@
-//! Refuses writes at the quota, once it is certain that retained data has exhausted it.
+//! Admits writes that need space, and refuses them once it is certain that retained data has reached a quota.
+//!
+//! Writes that are admitted but not measured yet may take the rest of the room, or may fail or compress well. So a write that
+//! would fit without them waits for the next measurement.
 
 use std::time::{Duration, Instant};
 
-use kvorum_model::{Alarm, Command, Error};
+use kvorum_model::{Alarm, Caller, Command, Error, Revision};
 
 use super::Core;
+use crate::context::Context;
 use crate::errors::WriteError;
+use crate::space::advice::Refusal;
+use crate::space::gauge::Claim;
+use crate::space::{Fill, Limits};
 
-/// A write waits at most this long for the store to find the garbage of a compaction.
-const SURVEY_PATIENCE: Duration = Duration::from_secs(3);
+/// A write waits at most this long for a measurement, a search, or the survey that finds the garbage of a compaction.
+const PATIENCE: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
+/// Why a write was not admitted. The released [`WriteError`] has no place for the reasons of the soft quota.
+pub(super) enum NoRoom {
+    Error(WriteError),
+    SoftQuota(Box<Refusal>),
+}
+
+impl NoRoom {
+    /// Returns the error, and leaves a reason of the soft quota in `refusal`.
+    pub fn into_error(self, refusal: &mut Option<Box<Refusal>>) -> WriteError {
+        match self {
+            NoRoom::Error(error) => error,
+            NoRoom::SoftQuota(reason) => {
+                *refusal = Some(reason);
+                WriteError::Refused(Error::NoSpace)
+            }
+        }
+    }
+}
+
+/// A write that needs space.
+pub(super) struct Applicant<'a> {
+    pub context: &'a Context,
+    pub command: &'a Command,
+    pub caller: Option<&'a Caller>,
+    /// The room that it must find. Dry runs compute the same.
+    pub bytes: u64,
+    /// What it counts against later writes until it is measured.
+    pub claimed_bytes: u64,
+}
+
+/// The last measurement, as one write sees it.
+pub(super) struct Room {
+    pub limits: Limits,
+    pub fill: Fill,
+    /// What the admitted writes of all members may add, if the others admit as much as this one.
+    pub unmeasured_bytes: u64,
+    charged_bytes: u64,
+    surveyed_compaction: Option<Revision>,
+}
+
+/// The result of one look at the room.
+pub(super) enum Decision {
+    Admit,
+    /// The write looks again, or fails with this error when its time is up.
+    Wait(WriteError),
+    Refuse(NoRoom),
+}
+
+/// A limit is too near for a quick decision.
+pub(super) struct NearLimit;
+
 impl Core {
-    /// Whether the store would still be below its quota after growing by `bytes`.
-    pub(crate) fn is_within_quota(&self, bytes: usize) -> bool {
-        let quota = self.options.quota.bytes;
-        quota == 0 || self.handle.charged_bytes() + (bytes as u64) < quota as u64
+    /// The limits on this member's store.
+    pub fn space_limits(&self) -> Limits {
+        self.handle.space_limits(self.options.quota.bytes as u64)
     }
 
-    /// Decides about a write that seems to exceed the quota. The last compaction may have made room that the store has not found yet.
-    pub(super) async fn await_room(&self, bytes: usize, deadline: Instant) -> Result<(), WriteError> {
+    /// Whether the store would still be below its quota after growing by `bytes`.
+    pub(crate) fn is_within_quota(&self, bytes: usize) -> bool {
+        !self
+            .space_limits()
+            .is_full_at(self.handle.charged_bytes() + bytes as u64)
+    }
+
+    /// Claims space for a write. Without a limit, nothing is counted.
+    #[inline]
+    fn claim(&self, bytes: u64) -> Option<(Claim<'_>, Room)> {
+        let (metrics, upkeep) = self.handle.store();
+        let limits = Limits::new(upkeep.fill.quotas, self.options.quota.bytes as u64);
+        limits.lowest()?;
+        let claim = self.handle.space().claim(bytes, upkeep.measured_bytes);
+        let room = Room {
+            limits,
+            fill: upkeep.fill,
+            unmeasured_bytes: claim.ahead_bytes * upkeep.fill.members,
+            charged_bytes: metrics.disk_bytes.saturating_sub(upkeep.exempt_bytes),
+            surveyed_compaction: upkeep.surveyed_compaction,
+        };
+        Some((claim, room))
+    }
+
+    /// Admits a write that reaches no limit. The caller keeps the claim until the write has ended.
+    #[inline]
+    pub(super) fn admit_at_once(&self, bytes: u64) -> Result<Option<Claim<'_>>, NearLimit> {
+        let Some((claim, room)) = self.claim(bytes) else {
+            return Ok(None);
+        };
+        let at_most = room.fill.used_bytes.max(room.charged_bytes) + room.unmeasured_bytes + bytes;
+        if Some(at_most) < room.limits.lowest() {
+            return Ok(Some(claim));
+        }
+        claim.withdraw();
+        Err(NearLimit)
+    }
+
+    /// Decides about a write that may reach a limit.
+    pub(super) async fn await_room(&self, write: Applicant<'_>) -> Result<Option<Claim<'_>>, NoRoom> {
         let compacted = self.handle.state().facts().compacted;
-        let now = Instant::now();
-        let give_up = now + SURVEY_PATIENCE.min(deadline.saturating_duration_since(now) / 2);
+        let began = Instant::now();
+        let patience = PATIENCE.min(write.context.deadline.saturating_duration_since(began) / 2);
+        let mut soft_quota = self.soft_quota_check(&write, patience);
 
         loop {
-            // This is read before the charge, so the charge is at least as new.
-            let surveyed = self.handle.store().1.surveyed_compaction;
-            if self.is_within_quota(bytes) {
-                return Ok(());
+            soft_quota.look_up_keys().await.map_err(NoRoom::Error)?;
+            let Some((claim, room)) = self.claim(write.claimed_bytes) else {
+                return Ok(None);
+            };
+            let waited = began.elapsed();
+            let decision = match self.check_quota(&room, write.bytes, compacted) {
+                Decision::Admit => soft_quota.decide(&room, waited),
+                other => other,
+            };
+            let error = match decision {
+                Decision::Admit => return Ok(Some(claim)),
+                Decision::Wait(error) => error,
+                Decision::Refuse(failure) => {
+                    claim.withdraw();
+                    return Err(failure);
+                }
+            };
+
+            claim.withdraw();
+            if soft_quota.needs_keys() {
+                continue;
             }
-            if surveyed.is_none_or(|surveyed| surveyed >= compacted) {
-                self.raise_lasting_alarm();
-                self.log_largest_prefixes();
-                break;
-            }
-            // A doubt raises no alarm, because the alarm would outlast it.
-            if Instant::now() >= give_up || self.handle.state().cluster().has_alarm(Alarm::NoSpace) {
-                break;
+            if waited >= patience {
+                return Err(NoRoom::Error(error));
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        Err(WriteError::Refused(Error::NoSpace))
+    }
+
+    fn check_quota(&self, room: &Room, bytes: u64, compacted: Revision) -> Decision {
+        let at_least = room.charged_bytes + bytes;
+        if !room.limits.is_full_at(at_least + room.unmeasured_bytes) {
+            return Decision::Admit;
+        }
+        if !room.limits.is_full_at(at_least) {
+            return Decision::Wait(WriteError::Overloaded);
+        }
+
+        let no_space = WriteError::Refused(Error::NoSpace);
+        if room
+            .surveyed_compaction
+            .is_none_or(|surveyed| surveyed >= compacted)
+        {
+            self.raise_lasting_alarm();
+            self.log_full_store();
+        } else if !self.handle.state().cluster().has_alarm(Alarm::NoSpace) {
+            // The last compaction may have made room. A doubt raises no alarm, because the alarm would outlast it.
+            return Decision::Wait(no_space);
+        }
+        Decision::Refuse(NoRoom::Error(no_space))
     }
 
     /// Raises the NOSPACE alarm in the background, if `quota.alarm_stays` is set. A full disk does not raise it: space may be freed

@@ -92,7 +92,9 @@ impl Reporter {
         Ok(pb::MemberReport {
             status: Some(status),
             disk_free_bytes: activity.disk_free_bytes.load(Ordering::Relaxed),
-            quota_bytes: metrics.detail().quota_bytes,
+            quota_bytes: self.handle.space_limits(metrics.detail().quota_bytes).quota_bytes,
+            quotas: Some(self.conditions.quota_status()),
+            main_prefixes: self.conditions.main_prefixes(),
             slow_watchers: slow_watchers.len() as u64,
             certificates,
             backup: self.backup.as_ref().map(|report| report()),

@@ -31,7 +31,7 @@ use crate::activity::trace;
 use crate::errors::WriteError;
 use crate::memory::budget::{Budget, Reserved};
 use crate::memory::uploads::{Upload, Uploads};
-use crate::memory::write_queue::{NoTurn, Turn, WriteQueue};
+use crate::memory::write_queue::{NoTurn, Turn, WriteQueue, bytes_for_visits};
 use kvorum_metrics::{Counter, Exposition};
 
 /// Bytes added to each command's reservation, to cover queue entries and the caller's state.
@@ -58,6 +58,8 @@ struct Shared {
     spare: Budget,
     uploads: Uploads,
     queue: WriteQueue,
+    /// Its sizes stand for work and not for memory, so it is never full.
+    costly: WriteQueue,
     refused: Counter,
 }
 
@@ -69,6 +71,7 @@ impl WriteBudget {
             spare: Budget::new(bytes_max / BUDGET_PER_SPARE),
             uploads: Uploads::new(bytes_max),
             queue: WriteQueue::new(bytes_max),
+            costly: WriteQueue::new(usize::MAX),
             refused: Counter::default(),
         }))
     }
@@ -99,6 +102,16 @@ impl WriteBudget {
     /// Waits until a large write of the present request may be proposed.
     pub(crate) async fn turn(&self, bytes: usize, deadline: Instant) -> Result<Turn<'_>, NoTurn> {
         let turn = self.0.queue.turn(trace::connection(), bytes, deadline).await;
+        turn.inspect_err(|_| self.0.refused.add_one())
+    }
+
+    /// Waits until a write of the present request that visits so many keys may be proposed.
+    pub(crate) async fn turn_to_visit(&self, visits: u64, deadline: Instant) -> Result<Turn<'_>, NoTurn> {
+        let turn = self
+            .0
+            .costly
+            .turn(trace::connection(), bytes_for_visits(visits), deadline)
+            .await;
         turn.inspect_err(|_| self.0.refused.add_one())
     }
 

@@ -2,6 +2,8 @@
 //!
 //! From the replica to the applier, writes keep their order. So a small write waits for all bytes that were proposed before
 //! it, on any member. This queue keeps those bytes few, and small writes bypass it. [`schedule`] decides, and this file waits.
+//!
+//! A small request can also keep the applier busy, if it compares or deletes a large range. Such writes have a second queue of this kind.
 
 mod schedule;
 #[cfg(test)]
@@ -12,10 +14,21 @@ use std::time::Instant;
 
 use tokio::sync::oneshot;
 
-use self::schedule::{Schedule, Ticket};
+use self::schedule::{Schedule, Ticket, WINDOW_BYTES_MAX};
 
 /// Writes up to this size do not enter the queue.
 pub(crate) const BYPASS_BYTES_MAX: usize = 4 * 1024;
+/// Writes that visit up to so many keys do not enter the queue of costly writes.
+pub(crate) const BYPASS_VISITS_MAX: u64 = 512;
+
+/// The size with which a write that visits so many keys enters that queue. Two of the costliest fill the window, so that one is
+/// replicated while the other is applied.
+pub(crate) fn bytes_for_visits(visits: u64) -> usize {
+    const BYTES_PER_VISIT: u64 = 128;
+    visits
+        .saturating_mul(BYTES_PER_VISIT)
+        .min(WINDOW_BYTES_MAX as u64 / 2) as usize
+}
 
 #[derive(Debug)]
 pub(crate) struct WriteQueue(Mutex<Schedule>);

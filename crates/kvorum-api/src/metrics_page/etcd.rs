@@ -45,8 +45,14 @@ impl Metrics {
             "Heartbeats that could not be sent.",
         )
         .sample(&[], self.heartbeat_failures.get());
+        let limits = handle.space_limits(self.detail().quota_bytes);
+        page.gauge(
+            "kvorum_soft_quota_bytes",
+            "Size of the store at which the prefix that fills it is refused; 0 if there is none.",
+        )
+        .sample(&[], limits.soft_quota_bytes);
         // etcd's alerts would take a quota of 0 for a full store.
-        let quota_bytes = self.detail().quota_bytes;
+        let quota_bytes = limits.quota_bytes;
         if quota_bytes > 0 {
             page.gauge(
                 "etcd_server_quota_backend_bytes",

@@ -30,6 +30,8 @@ use crate::replica::mailbox::{Admin, Full, Lease, Mailbox, Read, Submit, Write};
 use crate::replica::pending::{Answer, Kind, Pending};
 use crate::replica::site_links::SiteLinks;
 use crate::replica::standby_checks::StandbyChecks;
+use crate::space::gauge::Gauge;
+use crate::space::{Fill, Limits};
 use kvorum_options::AuthOptions;
 
 /// Limit for the records in the answer to [`ReplicaHandle::write`], in bytes. Writes of clients have a budget instead.
@@ -68,6 +70,10 @@ pub struct StoreUpkeep {
     pub exempt_bytes: u64,
     /// The last compaction whose garbage is all exempt. It is `None` if the store does not look for garbage.
     pub surveyed_compaction: Option<kvorum_model::Revision>,
+    /// The measurement for the soft quota.
+    pub fill: Fill,
+    /// The sum of the admitted writes that these sizes include. [`ReplicaPort::publish_store`] sets it.
+    pub measured_bytes: u64,
 }
 
 /// Options of a [`ReplicaHandle`].
@@ -100,6 +106,7 @@ struct Shared {
     pending: Arc<Pending>,
     node: RwLock<Arc<NodeStatus>>,
     store_metrics: RwLock<(StoreMetrics, StoreUpkeep)>,
+    space: Gauge,
     noted: Noted,
     damage: RwLock<Option<String>>,
     state: Arc<dyn LocalState>,
@@ -161,6 +168,7 @@ pub fn replica_handle<X: Send + 'static>(
         is_ready: AtomicBool::new(node.readiness == Readiness::Ready),
         node: RwLock::new(Arc::new(node)),
         store_metrics: RwLock::new((store_metrics, StoreUpkeep::default())),
+        space: Gauge::default(),
         noted: Noted::default(),
         damage: RwLock::default(),
         tokens: Tokens::new(options.auth.token_ttl),
@@ -182,6 +190,10 @@ fn cluster_id_for_clients(identity: &Identity, state: &dyn LocalState) -> u64 {
 }
 
 impl Shared {
+    fn is_short_of_space(&self, fill: &Fill) -> bool {
+        fill.is_low || !self.noted.get(Condition::LowDisk).is_empty()
+    }
+
     fn is_standby_or_site(&self) -> bool {
         self.state
             .following()
@@ -279,13 +291,18 @@ impl ReplicaPort {
         self.publish_store(store_metrics, StoreUpkeep::default());
     }
 
-    /// Publishes the store's metrics. Called after changes and periodically.
-    pub fn publish_store(&self, store_metrics: StoreMetrics, upkeep: StoreUpkeep) {
+    /// Publishes the store's metrics. Called after changes and periodically. No entry may have been applied since they were measured.
+    pub fn publish_store(&self, store_metrics: StoreMetrics, mut upkeep: StoreUpkeep) {
+        let space = &self.0.space;
+        upkeep.measured_bytes = space.ended_bytes();
         *self
             .0
             .store_metrics
             .write()
             .expect("no holder of the lock panics") = (store_metrics, upkeep);
+        if self.0.is_short_of_space(&upkeep.fill) || space.culprits().is_some() {
+            space.measured.notify_one();
+        }
     }
 
     /// The conditions that this member's threads have noticed.
@@ -348,6 +365,20 @@ impl ReplicaHandle {
     pub(crate) fn charged_bytes(&self) -> u64 {
         let (metrics, upkeep) = self.store();
         metrics.disk_bytes.saturating_sub(upkeep.exempt_bytes)
+    }
+
+    pub(crate) fn space(&self) -> &Gauge {
+        &self.0.space
+    }
+
+    /// Whether the store is near a quota, or near the end of its disk.
+    pub(crate) fn is_short_of_space(&self, fill: &Fill) -> bool {
+        self.0.is_short_of_space(fill)
+    }
+
+    /// The limits on the store of this member, whose own option is `member_quota_bytes`.
+    pub(crate) fn space_limits(&self, member_quota_bytes: u64) -> Limits {
+        Limits::new(self.store().1.fill.quotas, member_quota_bytes)
     }
 
     /// The store's last published metrics, with the state of its background work.

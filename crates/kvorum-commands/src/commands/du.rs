@@ -1,15 +1,18 @@
 //! `du`: the keys, live bytes and bytes of history below a prefix, and the largest keys.
 
+use std::cmp::Reverse;
 use std::ffi::OsString;
 use std::io::Write;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use clap::Args;
+use kvorum_api::space::advice::holding;
 use kvorum_cli::escape::KeySyntax;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
-use kvorum_client::proto::v1::{Size, UsageRequest, UsageResponse};
+use kvorum_client::proto::current::{MainPrefix, UsageRequest, UsageResponse};
+use kvorum_client::proto::v1::Size;
 use kvorum_client::{Error, Inspect};
 use serde_json::{Value, json};
 
@@ -21,6 +24,8 @@ use crate::{ClientArgs, Output, TIMEOUT, bytes, run_client};
 
 /// How many single folders, such as `/` and `/registry/`, are passed on the way to one with several children.
 const DESCENTS_MAX: usize = 8;
+/// Below this size, the sample of the history is too coarse to name a main prefix.
+const MAIN_PREFIX_BYTES_MIN: u64 = 128 << 10;
 
 /// Show which prefixes and keys take the space
 #[derive(Args)]
@@ -58,7 +63,8 @@ async fn execute(args: DuArgs) -> Result<(), Failure> {
         .inspect()
         .serializable(args.serializable);
     let prefix = bytes(args.syntax.read(args.prefix)?);
-    let usage = measure(
+    let is_whole_store = prefix.is_empty();
+    let mut usage = measure(
         &inspect,
         prefix,
         args.limit,
@@ -66,9 +72,18 @@ async fn execute(args: DuArgs) -> Result<(), Failure> {
     )
     .await?;
     let mut out = Output::start();
-    match args.client.json() {
-        true => out.json(&to_json(&usage))?,
-        false => print(&mut out, &usage)?,
+    if args.client.json() {
+        out.json(&to_json(&usage))?;
+        return out.end();
+    }
+    open_main_folders(&inspect, &mut usage, args.limit).await?;
+    print(&mut out, &usage)?;
+    if let Some(first) = usage
+        .main_prefixes
+        .first()
+        .filter(|_| is_whole_store && !usage.is_restricted)
+    {
+        writeln!(out, "\nOn disk, {}.", holding(first))?;
     }
     out.end()
 }
@@ -87,13 +102,23 @@ pub async fn measure(
     patience: Duration,
 ) -> Result<UsageResponse, Error> {
     let (started, mut descents) = (Instant::now(), 0);
+    let mut main_prefixes = Vec::new();
     loop {
         // Two children show that there is more than one.
         let request = UsageRequest {
             prefix: prefix.clone(),
             limit: limit.max(2),
+            with_main_prefixes: descents == 0,
         };
-        let mut usage = inspect.usage(request).await?;
+        let mut usage = inspect.current_usage(request).await?;
+        if descents == 0
+            && usage
+                .total
+                .as_ref()
+                .is_some_and(|total| bytes_of(total) >= MAIN_PREFIX_BYTES_MIN)
+        {
+            main_prefixes = std::mem::take(&mut usage.main_prefixes);
+        }
         match usage.children.as_slice() {
             _ if usage.is_history_partial && started.elapsed() < patience => {}
             [only] if only.is_folder && descents < DESCENTS_MAX => {
@@ -102,10 +127,42 @@ pub async fn measure(
             _ => {
                 usage.children.truncate(limit as usize);
                 usage.largest.truncate(limit as usize);
-                return Ok(usage);
+                return Ok(UsageResponse {
+                    main_prefixes,
+                    ..usage
+                });
             }
         }
     }
+}
+
+/// Replaces the folders above the main prefix by their children, so that this prefix gets a row of its own.
+pub async fn open_main_folders(
+    inspect: &Inspect,
+    usage: &mut UsageResponse,
+    limit: u32,
+) -> Result<(), Error> {
+    let Some(main) = usage.main_prefixes.first() else {
+        return Ok(());
+    };
+    let is_above =
+        |child: &Size| child.is_folder && main.path.starts_with(&child.path) && main.path != child.path;
+    for _ in 0..DESCENTS_MAX {
+        let Some(at) = usage.children.iter().position(is_above) else {
+            break;
+        };
+        let request = UsageRequest {
+            prefix: usage.children.remove(at).path,
+            limit,
+            with_main_prefixes: false,
+        };
+        usage
+            .children
+            .extend(inspect.current_usage(request).await?.children);
+    }
+    usage.children.sort_by_key(|child| Reverse(bytes_of(child)));
+    usage.children.truncate(limit as usize);
+    Ok(())
 }
 
 fn print(out: &mut Output, usage: &UsageResponse) -> Result<(), Failure> {
@@ -175,11 +232,20 @@ fn to_json(usage: &UsageResponse) -> Value {
         with_bytes(sizes, "path", &part.path)
     };
     let key = |key: &Size| with_bytes(json!({"live_bytes": key.live_bytes}), "key", &key.path);
+    let main = |main: &MainPrefix| {
+        let share = json!({
+            "is_folder": main.is_folder,
+            "percent": main.percent,
+            "is_mostly_history": main.is_mostly_history,
+        });
+        with_bytes(share, "path", &main.path)
+    };
     json!({
         "revision": usage.revision,
         "total": usage.total.as_ref().map(part),
         "children": usage.children.iter().map(part).collect::<Value>(),
         "largest": usage.largest.iter().map(key).collect::<Value>(),
+        "main_prefixes": usage.main_prefixes.iter().map(main).collect::<Value>(),
         "is_history_estimated": usage.is_history_estimated,
         "is_history_partial": usage.is_history_partial,
         "is_partial": usage.is_partial,

@@ -1,5 +1,7 @@
 //! `settings`: shows and changes what all members of a cluster share.
 
+mod quotas;
+
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
@@ -7,10 +9,9 @@ use kvorum_cli::advice;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
 use kvorum_cli::units::{bare_duration_warning, format_duration, format_size, parse_duration_in, parse_size};
+use kvorum_client::proto::current::{QuotaChange, SetSettingsRequest, SettingsResponse};
 use kvorum_client::proto::v1::moment_request::Moment;
-use kvorum_client::proto::v1::{
-    MomentRequest, SetSettingsRequest, SettingsResponse, SharedSettings, SiteRole,
-};
+use kvorum_client::proto::v1::{MomentRequest, SharedSettings, SiteRole};
 use kvorum_client::{Client, Code, Error};
 use serde_json::json;
 
@@ -37,18 +38,34 @@ pub struct SettingsArgs {
 enum Action {
     /// Change a setting while the cluster runs
     Set(SetArgs),
+    /// Remove the quota or the soft quota of the cluster
+    Unset(UnsetArgs),
+}
+
+#[derive(Args)]
+struct SetArgs {
+    /// The setting
+    name: Name,
+    /// Its new value, such as 7d or 16KiB
+    value: String,
+    #[command(flatten)]
+    change: ChangeArgs,
+}
+
+#[derive(Args)]
+struct UnsetArgs {
+    /// The setting
+    name: OptionalName,
+    #[command(flatten)]
+    change: ChangeArgs,
 }
 
 #[derive(Args)]
 #[command(mut_arg("wait", |wait| {
     wait.hide_default_value(true).help("How long to wait for the cluster, and for the end of an upgrade")
 }))]
-struct SetArgs {
-    /// The setting
-    name: Name,
-    /// Its new value, such as 7d or 16KiB
-    value: String,
-    /// Shorten the history without asking
+struct ChangeArgs {
+    /// Do not ask before shortening the history, or before a quota that refuses writes at once
     #[arg(short, long)]
     yes: bool,
     /// Succeed without a change if another site is the primary
@@ -66,26 +83,47 @@ enum Name {
     History,
     /// Maximum length of a key; can only be raised, up to 32000 bytes
     KeyBytesMax,
+    /// Size of the store at which all puts are refused, instead of the members' flags; 0: no limit
+    Quota,
+    /// Size of the store at which the prefix that fills it is refused; 0: none
+    SoftQuota,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum OptionalName {
+    /// Let each member's flag count again
+    Quota,
+    /// Refuse no prefix before the quota is reached
+    SoftQuota,
 }
 
 /// Runs `settings`.
 ///
 /// # Errors
-/// The value is invalid or refused, or the user does not confirm a shorter history.
+/// The value is invalid or refused, or the user does not confirm the change.
 pub fn run(args: SettingsArgs) -> Result<(), Failure> {
     match args.action {
         None => run_client(args.client.clone(), async {
-            print(&args.client, &args.client.client(TIMEOUT)?.settings().await?)
+            print(
+                &args.client,
+                &args.client.client(TIMEOUT)?.current_settings().await?,
+            )
         }),
-        Some(Action::Set(args)) => run_client(args.client.clone(), set(args)),
+        Some(Action::Set(args)) => {
+            let request = parse(args.name, &args.value).map_err(Failure::usage)?;
+            run_client(args.change.client.clone(), set(args.change, request))
+        }
+        Some(Action::Unset(args)) => {
+            run_client(args.change.client.clone(), set(args.change, unsetting(args.name)))
+        }
     }
 }
 
-async fn set(args: SetArgs) -> Result<(), Failure> {
-    let wanted = parse(args.name, &args.value).map_err(Failure::usage)?;
+async fn set(args: ChangeArgs, mut request: SetSettingsRequest) -> Result<(), Failure> {
+    let wanted = request.settings.unwrap_or_default();
     let client = args.client.client(TIMEOUT)?;
     let current = attempt(args.patience, async || {
-        let current = changeable(&client, wanted).await;
+        let current = changeable(&client, request).await;
         if args.patience.is_some() && matches!(current, Err(Setback::Waits(_))) {
             tokio::time::sleep(UPGRADE_POLL).await;
         }
@@ -100,11 +138,10 @@ async fn set(args: SetArgs) -> Result<(), Failure> {
             return Ok(());
         }
     }
-    let mut request = SetSettingsRequest {
-        settings: Some(wanted),
-        shortens_history_ms: None,
-    };
-    let current_ms = current.history_ms();
+    if let Some(change) = &mut request.quotas {
+        quotas::confirm(&current, change, args.yes).await?;
+    }
+    let current_ms = current.settings.unwrap_or_default().history_ms();
     if let Some(ms) = wanted
         .history_ms
         .filter(|ms| *ms != 0 && (current_ms == 0 || *ms < current_ms))
@@ -112,11 +149,18 @@ async fn set(args: SetArgs) -> Result<(), Failure> {
         confirm_shorter(&client, current_ms, ms, args.yes).await?;
         request.shortens_history_ms = Some(current_ms);
     }
-    let after = attempt(args.patience, async || Ok(client.set_settings(request).await?)).await?;
+    let after = attempt(args.patience, async || {
+        Ok(client.current_set_settings(request).await?)
+    })
+    .await?;
+    if request.quotas.is_some() {
+        quotas::check_result(&client, &after).await?;
+    }
     print(&args.client, &after)
 }
 
-fn parse(name: Name, value: &str) -> Result<SharedSettings, String> {
+fn parse(name: Name, value: &str) -> Result<SetSettingsRequest, String> {
+    let mut quotas: Option<QuotaChange> = None;
     let mut settings = SharedSettings::default();
     let value = value.trim();
     match name {
@@ -130,8 +174,26 @@ fn parse(name: Name, value: &str) -> Result<SharedSettings, String> {
             settings.history_ms = Some(u64::try_from(history.as_micros().div_ceil(1000)).unwrap_or(u64::MAX));
         }
         Name::KeyBytesMax => settings.key_bytes_max = Some(parse_size(value)?),
+        Name::Quota => quotas.get_or_insert_default().quota_bytes = Some(parse_size(value)?),
+        Name::SoftQuota => quotas.get_or_insert_default().soft_quota_bytes = Some(parse_size(value)?),
     }
-    Ok(settings)
+    Ok(SetSettingsRequest {
+        settings: Some(settings),
+        shortens_history_ms: None,
+        quotas,
+    })
+}
+
+fn unsetting(name: OptionalName) -> SetSettingsRequest {
+    let mut change = QuotaChange::default();
+    match name {
+        OptionalName::Quota => change.unsets_quota = true,
+        OptionalName::SoftQuota => change.soft_quota_bytes = Some(0),
+    }
+    SetSettingsRequest {
+        quotas: Some(change),
+        ..SetSettingsRequest::default()
+    }
 }
 
 /// Makes one attempt, or with `--wait` as many as it takes.
@@ -148,9 +210,9 @@ async fn attempt<T>(
     }
 }
 
-/// The current settings, unless an upgrade keeps them from becoming the `wanted` ones.
-async fn changeable(client: &Client, wanted: SharedSettings) -> Result<SharedSettings, Setback> {
-    let response = match client.settings().await {
+/// The current settings, unless an upgrade keeps them from becoming those of the request.
+async fn changeable(client: &Client, request: SetSettingsRequest) -> Result<SettingsResponse, Setback> {
+    let response = match client.current_settings().await {
         Err(Error::Rejected {
             code: Code::Unimplemented,
             message,
@@ -158,15 +220,20 @@ async fn changeable(client: &Client, wanted: SharedSettings) -> Result<SharedSet
         answer => answer?,
     };
     let current = response.settings.unwrap_or_default();
+    let wanted = request.settings.unwrap_or_default();
     let after = SharedSettings {
         history_ms: wanted.history_ms.or(current.history_ms),
         key_bytes_max: wanted.key_bytes_max.or(current.key_bytes_max),
     };
-    if response.is_upgrading && after != current {
+    let changes_quotas = match request.quotas {
+        Some(change) => quotas::is_change(&response, change).map_err(Setback::Waits)?,
+        None => false,
+    };
+    if response.is_upgrading && (after != current || changes_quotas) {
         let why = "cannot change settings while an upgrade is not finished; see `kvorum upgrade status`";
         return Err(Setback::Waits(why.to_owned()));
     }
-    Ok(current)
+    Ok(response)
 }
 
 /// Says what a shorter history discards, and fails unless the user accepts that.
@@ -219,6 +286,8 @@ fn print(args: &ClientArgs, response: &SettingsResponse) -> Result<(), Failure> 
         out.json(&json!({
             "history_ms": settings.history_ms(),
             "key_bytes_max": settings.key_bytes_max(),
+            "quota_bytes": response.quotas.and_then(|quotas| quotas.cluster_quota_bytes),
+            "soft_quota_bytes": response.quotas.map(|quotas| quotas.soft_quota_bytes),
             "notes": notes(response),
         }))?;
         return out.end();
@@ -228,7 +297,8 @@ fn print(args: &ClientArgs, response: &SettingsResponse) -> Result<(), Failure> 
         ["history".to_owned(), history(settings.history_ms())],
         ["key-bytes-max".to_owned(), format_size(settings.key_bytes_max())],
     ];
-    out.line(aligned_left_from(0, &rows.map(Vec::from)).trim_end().as_bytes())?;
+    let rows = Vec::from_iter(rows.into_iter().chain(quotas::rows(response)).map(Vec::from));
+    out.line(aligned_left_from(0, &rows).trim_end().as_bytes())?;
     for note in notes(response) {
         out.line(advice::text(&note).as_bytes())?;
     }
@@ -243,6 +313,7 @@ fn notes(response: &SettingsResponse) -> Vec<String> {
         ignored
             .key_bytes_max
             .map(|bytes| format!("key-bytes-max {}", format_size(bytes))),
+        quotas::ignored(response),
     ];
     let mut notes: Vec<String> = (own.into_iter().flatten())
         .map(|own| format!("Member {member} was started with {own}, which has no effect."))

@@ -1,14 +1,15 @@
-//! The advice after a write that was refused for lack of space. The server's message is etcd's, and names no prefix.
+//! The advice after a write that was refused for lack of space. At the quota, the server's message is etcd's, and names no prefix.
 
 use std::time::Duration;
 
 use bytes::Bytes;
+use kvorum_api::space::advice::cure;
 use kvorum_cli::escape;
 use kvorum_client::proto::v1::Size;
 
 use super::words::size;
 use crate::ClientArgs;
-use crate::commands::du::{bytes_of, measure};
+use crate::commands::du::{bytes_of, measure, open_main_folders};
 
 /// Time limit for the requests behind the advice.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -22,7 +23,10 @@ pub async fn advice(args: &ClientArgs) -> Option<String> {
         .client(args.endpoints.clone(), TIMEOUT)
         .ok()?;
     let usage = measure(&client.inspect(), Bytes::new(), PREFIXES_NAMED, TIMEOUT).await;
-    let usage = usage.ok()?;
+    let mut usage = usage.ok()?;
+    open_main_folders(&client.inspect(), &mut usage, PREFIXES_NAMED)
+        .await
+        .ok()?;
     let about = if usage.is_history_estimated {
         "an estimated "
     } else {
@@ -44,11 +48,13 @@ pub async fn advice(args: &ClientArgs) -> Option<String> {
     } else {
         ""
     };
+    let cure = match usage.main_prefixes.first().filter(|_| !usage.is_restricted) {
+        Some(first) => cure(first, usage.revision),
+        None => "delete keys (`kvorum du` shows more), then run `kvorum compact REVISION --physical` with the newest revision".to_owned(),
+    };
     Some(format!(
-        "the largest prefixes{whose}: {}; if `kvorum status` reports a full disk, free space on it, otherwise raise \
-         --quota-bytes (with etcd's flags: --quota-backend-bytes); \
-         or delete keys (`kvorum du` shows more), then run `kvorum compact REVISION --physical` with the \
-         newest revision and `kvorum defrag`; an alarm in `kvorum alarm list` then needs `kvorum alarm disarm`",
+        "the largest prefixes{whose}: {}; if `kvorum status` reports a full disk, free space on it, otherwise {cure}; \
+         or raise the quota (see `kvorum settings`); an alarm in `kvorum alarm list` then needs `kvorum alarm disarm`",
         largest.join(", ")
     ))
 }

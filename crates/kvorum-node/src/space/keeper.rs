@@ -38,7 +38,7 @@ impl SpaceKeeper {
     pub fn new(quota_bytes: u64, scale: Scale) -> Self {
         SpaceKeeper {
             scale,
-            quota_bytes: if quota_bytes == 0 { u64::MAX } else { quota_bytes },
+            quota_bytes,
             reserve: Reserve::default(),
             demand: Demand::default(),
             is_store_full: false,
@@ -50,6 +50,11 @@ impl SpaceKeeper {
             merge_room_until_ms: 0,
             unreported_room: None,
         }
+    }
+
+    /// Changes the quota.
+    pub fn set_quota(&mut self, quota_bytes: u64) {
+        self.quota_bytes = quota_bytes;
     }
 
     /// Whether the store cannot flush, because its disk is full.
@@ -129,7 +134,11 @@ impl SpaceKeeper {
         // The store works harder on its garbage while writes wait for space that it could give back.
         let full = disks.full_parts().first();
         store.note_reserve(self.reserve.bytes);
-        store.note_room(free, self.quota_bytes.saturating_sub(store_bytes));
+        let below_quota = match self.quota_bytes {
+            0 => u64::MAX,
+            quota => quota.saturating_sub(store_bytes),
+        };
+        store.note_room(free, below_quota);
         store.set_short_of_space(
             full.is_some_and(|part| disks.is_one_disk() || matches!(part, Part::Reserve | Part::Store)),
         );

@@ -58,6 +58,17 @@ impl QuotaMeter {
         }
     }
 
+    /// The size of a store without the garbage that it has found, or suspects.
+    pub fn retained_bytes(store: Upkeep) -> u64 {
+        // Near the quota, the store soon sweeps the tables that leave much doubt.
+        (store.bytes_in_use / CHARGED_PART).max(store.bytes_in_use - store.doubtful_bytes)
+    }
+
+    /// Changes the quota.
+    pub fn set_quota(&mut self, quota_bytes: u64) {
+        self.quota_bytes = quota_bytes;
+    }
+
     /// The last compaction of which the charge includes no garbage that matters for the quota.
     pub fn surveyed_compaction(&self) -> Revision {
         self.surveyed_compaction
@@ -83,9 +94,8 @@ impl QuotaMeter {
 
     /// `request_survey` returns the number that [`Upkeep::surveyed`] will reach.
     fn charge(&mut self, store: Upkeep, compaction: Compaction, request_survey: impl FnOnce() -> u64) -> u64 {
-        // Near the quota, the store soon sweeps the tables that leave much doubt.
         let least = store.bytes_in_use / CHARGED_PART;
-        let retained = least.max(store.bytes_in_use - store.doubtful_bytes);
+        let retained = QuotaMeter::retained_bytes(store);
         let is_near = self.quota_bytes > 0 && retained + self.scale.mib(NEAR_MIB) >= self.quota_bytes;
         let is_removing = compaction.removed < compaction.revision;
 

@@ -214,6 +214,58 @@ pub struct Version {
     #[prost(bool, tag = "11")]
     pub lease_expired: bool,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UsageRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub prefix: ::prost::bytes::Bytes,
+    /// Of children, and of largest keys. 0: 20. At most 1,000.
+    #[prost(uint32, tag = "2")]
+    pub limit: u32,
+    #[prost(bool, tag = "3")]
+    pub with_main_prefixes: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct UsageResponse {
+    #[prost(int64, tag = "1")]
+    pub revision: i64,
+    /// The whole prefix.
+    #[prost(message, optional, tag = "2")]
+    pub total: ::core::option::Option<crate::kvorum::v1::Size>,
+    /// The largest by live and history bytes together, in descending order. A child may have only history.
+    #[prost(message, repeated, tag = "3")]
+    pub children: ::prost::alloc::vec::Vec<crate::kvorum::v1::Size>,
+    /// The largest keys at any depth, in descending order of live bytes. Without history.
+    #[prost(message, repeated, tag = "4")]
+    pub largest: ::prost::alloc::vec::Vec<crate::kvorum::v1::Size>,
+    /// History bytes come from a sample, because the prefix has too many versions to count them.
+    #[prost(bool, tag = "5")]
+    pub is_history_estimated: bool,
+    /// After its start a member completes that sample during these calls. Repeat the call until this is not set.
+    #[prost(bool, tag = "6")]
+    pub is_history_partial: bool,
+    /// The member has no index of keys, and stopped counting: keys and live bytes are lower bounds.
+    #[prost(bool, tag = "7")]
+    pub is_partial: bool,
+    #[prost(bool, tag = "8")]
+    pub is_restricted: bool,
+    /// Only on request, and if no count is partial. Absent before 0.7.0.
+    #[prost(message, repeated, tag = "9")]
+    pub main_prefixes: ::prost::alloc::vec::Vec<MainPrefix>,
+}
+/// The deepest folder or key that takes most of the space; or, as the second one, most of the rest.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MainPrefix {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub path: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "2")]
+    pub is_folder: bool,
+    /// Its estimated share of the space, after compression.
+    #[prost(uint32, tag = "3")]
+    pub percent: u32,
+    /// Its old versions take more space than its live keys.
+    #[prost(bool, tag = "4")]
+    pub is_mostly_history: bool,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct VersionsResponse {
     #[prost(message, repeated, tag = "1")]
@@ -485,6 +537,12 @@ pub struct MemberReport {
     /// Missing without a backup.
     #[prost(message, optional, tag = "18")]
     pub backup: ::core::option::Option<crate::kvorum::v1::BackupStatus>,
+    /// Absent before 0.7.0.
+    #[prost(message, optional, tag = "19")]
+    pub quotas: ::core::option::Option<QuotaStatus>,
+    /// What fills the store, if it is short of space. Only for administrators.
+    #[prost(message, repeated, tag = "20")]
+    pub main_prefixes: ::prost::alloc::vec::Vec<MainPrefix>,
 }
 /// Nested message and enum types in `MemberReport`.
 pub mod member_report {
@@ -531,6 +589,20 @@ pub mod member_report {
             }
         }
     }
+}
+/// The limits on the store of one member. 0 is no limit.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QuotaStatus {
+    /// The cluster's quota. If it is missing, the member's own option counts.
+    #[prost(uint64, optional, tag = "1")]
+    pub cluster_quota_bytes: ::core::option::Option<u64>,
+    #[prost(uint64, tag = "2")]
+    pub member_quota_bytes: u64,
+    #[prost(uint64, tag = "3")]
+    pub soft_quota_bytes: u64,
+    /// The size that is compared with them.
+    #[prost(uint64, tag = "4")]
+    pub used_bytes: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PeerReportResponse {
@@ -610,4 +682,56 @@ pub struct DataExtent {
     pub last_term: u64,
     #[prost(uint64, tag = "4")]
     pub last_index: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetSettingsRequest {
+    #[prost(message, optional, tag = "1")]
+    pub settings: ::core::option::Option<crate::kvorum::v1::SharedSettings>,
+    /// A shorter history discards revisions. It is accepted only if this is the cluster's current `history_ms`.
+    #[prost(uint64, optional, tag = "2")]
+    pub shortens_history_ms: ::core::option::Option<u64>,
+    /// Versions before 0.7.0 ignore it, and send no `quotas` in their response.
+    #[prost(message, optional, tag = "3")]
+    pub quotas: ::core::option::Option<QuotaChange>,
+}
+/// Each site has its own quotas, so a standby accepts this change too.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QuotaChange {
+    /// The quota of all members; 0: no limit.
+    #[prost(uint64, optional, tag = "1")]
+    pub quota_bytes: ::core::option::Option<u64>,
+    /// Lets each member's own option count again.
+    #[prost(bool, tag = "2")]
+    pub unsets_quota: bool,
+    /// The size from which the prefix that fills the store is refused; 0: none. It must not exceed the quota.
+    #[prost(uint64, optional, tag = "3")]
+    pub soft_quota_bytes: ::core::option::Option<u64>,
+    /// A new or lower limit that the store has reached already is accepted only with this.
+    #[prost(bool, tag = "4")]
+    pub accepts_refusals: bool,
+}
+/// The state after the request.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SettingsResponse {
+    /// Has all values.
+    #[prost(message, optional, tag = "1")]
+    pub settings: ::core::option::Option<crate::kvorum::v1::SharedSettings>,
+    /// The name of the member that answers.
+    #[prost(string, tag = "2")]
+    pub member: ::prost::alloc::string::String,
+    /// The values that this member was started with, where they are neither the cluster's nor the default. They have no effect.
+    #[prost(message, optional, tag = "3")]
+    pub ignored: ::core::option::Option<crate::kvorum::v1::SharedSettings>,
+    /// Whether this member has etcd's flags. While it leads, they decide on compaction, not `history_ms`.
+    #[prost(bool, tag = "4")]
+    pub compacts_as_etcd: bool,
+    /// Whether the cluster is a standby. Until it is promoted, it compacts when its source does.
+    #[prost(bool, tag = "5")]
+    pub is_standby: bool,
+    /// Whether changes are refused, because an upgrade is not finished.
+    #[prost(bool, tag = "6")]
+    pub is_upgrading: bool,
+    /// Absent before 0.7.0.
+    #[prost(message, optional, tag = "7")]
+    pub quotas: ::core::option::Option<QuotaStatus>,
 }

@@ -23,6 +23,7 @@ use crate::directory::recovery::settle_install;
 use crate::inbox::Notice;
 use crate::peers::rebuild::Rebuilder;
 use crate::peers::snapshots::{Built, Stage, snapshot_for};
+use crate::threads::apply_fill::FillMeter;
 use crate::threads::apply_space::ApplierSpace;
 
 /// The pauses between maintenance steps double from this one, while there is no work.
@@ -87,6 +88,7 @@ pub(crate) struct Applier {
     pub(crate) piece_bytes: usize,
     pub(crate) space: ApplierSpace,
     pub(crate) quota: QuotaMeter,
+    pub(crate) fill: FillMeter,
     /// Pending defragmentation requests.
     pub(crate) defragmenting: Vec<oneshot::Sender<Rewrite>>,
     pub(crate) rebuilder: Rebuilder,
@@ -100,6 +102,8 @@ impl Applier {
     /// cause is not a damaged store. The member must then stop.
     pub(crate) fn run(mut self, work: &Receiver<ApplyWork>) -> Result<(), String> {
         self.driver.machine_mut().set_reads_previous(false);
+        // The cluster's quotas must count from the first write on.
+        self.publish_store_metrics();
         // Work that was taken from the queue and is next. It outlives a failure, because it may be an install.
         let mut pending = None;
         loop {
@@ -231,6 +235,9 @@ impl Applier {
             .map_err(|error| error.to_string())?;
         self.space.keeper.note_applied(bytes);
         self.metrics.note_apply(started.elapsed());
+        if self.fill.note_applied(self.driver.machine(), bytes) {
+            self.publish_store_metrics();
+        }
         let unread = self.driver.machine_mut().take_unread();
         self.metrics.note_applied(&done.replies);
         for unread in &unread {
@@ -382,14 +389,20 @@ impl Applier {
             disk_bytes: store.bytes_in_use + store.garbage_bytes,
             sessions: machine.sessions() as u64,
         };
+        let fill = self.fill.measure(machine, store);
+        let quota_bytes = self.fill.limits().quota_bytes;
+        self.quota.set_quota(quota_bytes);
+        self.space.keeper.set_quota(quota_bytes);
         let charged_bytes = self.quota.measure(machine, store);
-        if store.is_survey_requested || self.quota.is_waiting() {
+        if store.is_survey_requested || self.quota.is_waiting() || self.fill.is_waiting() {
             self.busy_at = Instant::now();
         }
         let upkeep = StoreUpkeep {
             store,
             exempt_bytes: metrics.disk_bytes - charged_bytes,
             surveyed_compaction: Some(self.quota.surveyed_compaction()),
+            fill,
+            ..StoreUpkeep::default()
         };
         self.port.publish_store(metrics, upkeep);
     }

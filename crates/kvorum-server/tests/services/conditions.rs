@@ -45,6 +45,8 @@ async fn server_with(condition: Condition) -> Option<Server> {
         Condition::NoSpaceAlarm => raise(AlarmType::Nospace).await,
         Condition::CorruptAlarm => raise(AlarmType::Corrupt).await,
         Condition::AuditFailing
+        | Condition::PrefixRefused
+        | Condition::SpaceLow
         | Condition::StandbyNotPromotable
         | Condition::StandbyStopped
         | Condition::SiteStopped

@@ -115,6 +115,7 @@ pub(super) async fn backup(
 
 /// Removes what tells about keys that the caller may not read.
 fn hide_keys(report: &mut pb::MemberReport) {
+    report.main_prefixes.clear();
     report.log.iter_mut().for_each(|entry| entry.bytes = 0);
     report.samples.iter_mut().for_each(|sample| sample.keys = 0);
     report.status.iter_mut().for_each(|status| status.keys = 0);

@@ -3,6 +3,7 @@
 mod backup;
 mod conditions;
 mod sites;
+mod space;
 
 use kvorum_api::condition::Condition;
 use kvorum_api::core::report::unequal_members;
@@ -21,7 +22,6 @@ const CLOCK_DIFFERENCE_MAX_MS: u64 = 1000;
 const HOUR_MS: u64 = 3_600_000;
 /// As in the log's warning and in `deploy/alerts.yaml`.
 const CERTIFICATE_LEFT_MIN_MS: u64 = 14 * 24 * HOUR_MS;
-const QUOTA_PERCENT_MAX: u64 = 80;
 const HOURS_LEFT_MIN: u64 = 24;
 const DISK_FREE_MIN_BYTES: u64 = 512 << 20;
 /// Revisions that may be kept without automatic compaction: if none was ever made, and if clients make them.
@@ -135,7 +135,10 @@ impl Cluster<'_> {
         };
 
         // Only the measurement of the quota says more than its condition, so only it comes first.
-        let mut findings = vec![named(quota(report, status))];
+        let mut findings = vec![
+            named(space::quota(report, status)),
+            named(space::ignored_quota(report)),
+        ];
         findings.extend(self.conditions(report));
         let measured = [
             slow_disk(report),
@@ -150,6 +153,10 @@ impl Cluster<'_> {
             self.idle_learner(report, status),
         ];
         findings.extend(measured.map(named));
+        findings
+            .iter_mut()
+            .flatten()
+            .for_each(|found| space::explain(found, report, status));
         findings
     }
 
@@ -492,38 +499,6 @@ fn soon(report: &MemberReport, bytes: u64) -> Option<u64> {
         .ok()
         .filter(|growth| *growth > 0)?;
     (bytes / growth < HOURS_LEFT_MIN).then(|| (bytes as f64 / growth as f64 * HOUR_MS as f64) as u64)
-}
-
-fn quota(report: &MemberReport, status: &StatusResponse) -> Option<Finding> {
-    let (used, quota) = (status.db_bytes_in_use, report.quota_bytes);
-    let (percent, left_ms) = (
-        used.saturating_mul(100).checked_div(quota)?,
-        soon(report, quota.saturating_sub(used)),
-    );
-    if percent < QUOTA_PERCENT_MAX && left_ms.is_none() {
-        return None;
-    }
-    let cause = match left_ms {
-        _ if percent >= 99 => "The member refuses writes that do not fit.".to_owned(),
-        Some(ms) => format!(
-            "It grows by {} an hour, and reaches the quota in {}.",
-            rounded_size(report.growth_bytes_per_hour as u64),
-            span(ms)
-        ),
-        None => "At the quota, the member refuses writes.".to_owned(),
-    };
-    let texts = [
-        &format!(
-            "The store of {} takes {}, {percent} % of its quota of {}.",
-            name(report),
-            rounded_size(used),
-            rounded_size(quota)
-        ),
-        &cause,
-        "Delete what is not needed, then run `kvorum compact REVISION` and `kvorum defrag`; or raise the quota.",
-        "kvorum du",
-    ];
-    finding("quota", if percent >= 99 { Critical } else { Warning }, texts)
 }
 
 fn disk_space(report: &MemberReport) -> Option<Finding> {

@@ -10,6 +10,7 @@ use kvorum_api::audit::Subject;
 use kvorum_api::core::Core;
 use kvorum_api::grpc::service::Service;
 use kvorum_api::rpc;
+use kvorum_api::space::advice::share_of;
 use kvorum_api::versions::version_message;
 use kvorum_model::{Access, Error, ROOT_ROLE};
 use kvorum_mvcc::inspect::{Difference, Part, Query, Scope, Size, Span};
@@ -149,11 +150,23 @@ async fn usage(
         live_bytes: size.live_bytes,
         history_bytes: size.history_bytes,
     };
+    let unflushed_bytes = core.handle.store().1.fill.unflushed_bytes;
     core.inspect(context, Scope::prefix(request.prefix), move |seen| {
         let usage = seen
             .inspector
             .usage(&seen.scope, limit(request.limit, 20, SIZES_MAX))?;
+        let mut main_prefixes = Vec::new();
+        if request.with_main_prefixes && !usage.is_partial && seen.inspector.survey()? {
+            let census = seen.inspector.census(&seen.scope, unflushed_bytes)?;
+            main_prefixes.extend(
+                census
+                    .main_prefixes()
+                    .iter()
+                    .map(|prefix| share_of(prefix, census.bytes())),
+            );
+        }
         Ok(pb::UsageResponse {
+            main_prefixes,
             revision: seen.inspector.revision(),
             total: Some(size(usage.total)),
             children: usage.children.into_iter().map(size).collect(),

@@ -287,7 +287,7 @@ async fn troubles_of_settings_and_clients_are_found() {
         fill().await;
         Some(std::fs::read_to_string(&member.log).unwrap()).filter(|log| log.contains("reached its quota"))
     });
-    assert!(log.await.contains("large/values/ ("));
+    assert!(log.await.contains("large/values/key holds"));
 
     let top = top(&member).await;
     assert_eq!(

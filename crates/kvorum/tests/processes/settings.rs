@@ -142,6 +142,10 @@ async fn change_is_audited_and_a_password_may_end_with_a_line_end() {
     member
         .wait_for_log(r#""target":{"history_ms":7200000},"outcome":"ok""#)
         .await;
+    set(member, &["soft-quota", "1MiB", "--user", "root:secret"]).await;
+    member
+        .wait_for_log(r#""target":{"soft_quota_bytes":1048576},"outcome":"ok""#)
+        .await;
 }
 
 mod upgrade {
@@ -162,6 +166,9 @@ mod upgrade {
             settings(member, &[]).await.failed(1, &["0.4.0 or newer"]);
         } else {
             assert_eq!(values(member).await[0], 3_600_000);
+            settings(member, &["set", "quota", "1GiB"])
+                .await
+                .failed(1, &["before 0.7.0"]);
         }
         member.kill().await;
         member.start();
@@ -169,6 +176,9 @@ mod upgrade {
 
         set(member, &["history", "1h"]).await;
         settings(member, &["set", "history", "2h"])
+            .await
+            .failed(1, &["upgrade is not finished"]);
+        settings(member, &["set", "soft-quota", "1GiB"])
             .await
             .failed(1, &["upgrade is not finished"]);
         let settings = Some(SharedSettings {

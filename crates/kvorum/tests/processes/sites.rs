@@ -618,6 +618,31 @@ async fn forced_switch_above_the_quota_warns() {
 }
 
 #[tokio::test]
+async fn standby_copies_beyond_its_soft_quota_and_applies_it_once_promoted() {
+    let (_turn, dir) = (turn().await, scratch());
+    let source = writer(dir.path(), &[]).await;
+    let new = standby("b", dir.path(), &source).await;
+    done(&new, "settings set soft-quota 1MiB").await;
+    source
+        .client()
+        .put("runaway", crate::damage::incompressible(1_130_000))
+        .await
+        .unwrap();
+    caught_up(&new, &source).await;
+
+    succeeds(&new, "promote").await;
+    done(&new, "put quiet v").await;
+    eventually("the runaway is refused", PATIENCE, async || {
+        at(&new, "put runaway v")
+            .await
+            .stderr
+            .contains("runaway holds")
+            .then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn former_writer_on_an_old_disk_is_fenced() {
     let (_turn, dir) = (turn().await, scratch());
     let mut old = writer(dir.path(), &[]).await;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_model::{Access, Alarm, Caller, Error, KeyRange};
-use kvorum_mvcc::inspect::{Inspector, Scope, Size};
+use kvorum_mvcc::inspect::{Inspector, Scope};
 use kvorum_mvcc::{AuthState, ReadError};
 use kvorum_proto::status_of;
 use tonic::Status;
@@ -98,55 +98,6 @@ impl Core {
         let inspector = state.inspector();
         inspector.ok_or_else(|| Status::unimplemented("kvorum: this store cannot be inspected"))
     }
-
-    /// Tells the log what fills the store, after a write was refused for the quota. Clients get etcd's text.
-    pub(crate) fn log_largest_prefixes(&self) {
-        if !self.metrics.activity().is_quota_due() {
-            return;
-        }
-        let core = self.clone();
-        tokio::task::spawn_blocking(move || {
-            let largest = core
-                .inspector()
-                .ok()
-                .and_then(|inspector| largest_prefixes(&inspector).ok());
-            let described = |size: &Size| {
-                let path = String::from_utf8_lossy(&size.path[..size.path.len().min(100)]);
-                let (live, history) = (size.live_bytes >> 10, size.history_bytes >> 10);
-                format!("{} ({live} KiB, {history} KiB of history)", path.escape_debug())
-            };
-            let largest: Vec<String> = largest.iter().flatten().map(described).collect();
-            tracing::warn!(
-                quota_bytes = core.options.quota.bytes,
-                largest = largest.join(", "),
-                "refusing writes because the store has reached its quota: see `kvorum du`, delete keys, and run `kvorum \
-                 compact` and `kvorum defrag`; or raise the quota"
-            );
-        });
-    }
-}
-
-/// The three largest children of the root. A folder that has most of the bytes is replaced by its own children.
-fn largest_prefixes(inspector: &Inspector) -> Result<Vec<Size>, ReadError> {
-    let bytes = |size: &Size| size.live_bytes + size.history_bytes;
-    let root = inspector.usage(&Scope::prefix(Bytes::new()), 3)?;
-    let mut largest = root.children;
-    for _ in 0..3 {
-        let Some(first) = largest
-            .first()
-            .filter(|first| first.is_folder && 2 * bytes(first) > bytes(&root.total))
-        else {
-            break;
-        };
-        let children = inspector.usage(&Scope::prefix(first.path.clone()), 3)?.children;
-        if !children.first().is_some_and(|child| child.is_folder) {
-            break;
-        }
-        largest.splice(..1, children);
-        largest.sort_by_key(|size| std::cmp::Reverse(bytes(size)));
-    }
-    largest.truncate(3);
-    Ok(largest)
 }
 
 /// The error for a moment that is older than the kept history. It says how far the history reaches.

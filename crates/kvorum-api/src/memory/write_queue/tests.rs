@@ -39,6 +39,16 @@ fn only_a_window_of_a_flood_starts() {
 }
 
 #[test]
+fn only_two_long_comparisons_start_however_many_connections_send_them() {
+    let mut schedule = Schedule::new(usize::MAX);
+    let bytes = bytes_for_visits(50_000);
+    for connection in 0..64 {
+        enter(&mut schedule, connection, bytes).unwrap();
+    }
+    assert_eq!(schedule.waiting_bytes(), 62 * bytes);
+}
+
+#[test]
 fn another_connection_overtakes_a_flood() {
     let mut schedule = Schedule::new(usize::MAX);
     let writes = flood(&mut schedule, 50);

@@ -23,6 +23,7 @@ use crate::inbox::Notice;
 use crate::member::shutdown::{task, thread};
 use crate::member::withdrawal::Withdrawal;
 use crate::threads::apply::{Applier, ApplyWork};
+use crate::threads::apply_fill::FillMeter;
 use crate::threads::apply_space::ApplierSpace;
 use crate::threads::full_peers;
 use crate::threads::log::{FetchWork, LogWork, run_reader, run_writer};
@@ -120,6 +121,7 @@ pub(super) fn applier(
         flushed_told: 0,
         piece_bytes,
         quota: QuotaMeter::new(quota_bytes, Scale::REAL),
+        fill: FillMeter::new(quota_bytes),
         space: ApplierSpace {
             keeper: SpaceKeeper::new(quota_bytes, Scale::REAL),
             disks: space,

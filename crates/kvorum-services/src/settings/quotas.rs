@@ -1,0 +1,73 @@
+//! Changes the cluster's quota and soft quota. Both are in one note, so two operators cannot leave the soft quota above the quota.
+
+use kvorum_api::core::Core;
+use kvorum_api::space::{Limits, setting};
+use kvorum_metrics::rounded_size;
+use kvorum_model::{Content, Note, Quotas};
+use kvorum_proto::current::QuotaChange;
+use kvorum_proto::refused;
+use tonic::Status;
+
+use crate::Context;
+
+/// A smaller limit is a size whose unit was forgotten.
+const LIMIT_BYTES_MIN: u64 = 1 << 20;
+/// etcd's status has the quota as a signed number.
+const LIMIT_BYTES_MAX: u64 = i64::MAX as u64;
+
+/// The note after a change, or `None` if it changes nothing.
+pub(super) fn changed(core: &Core, change: QuotaChange) -> Result<Option<Quotas>, Status> {
+    for bytes in [change.quota_bytes(), change.soft_quota_bytes()] {
+        if bytes != 0 && !(LIMIT_BYTES_MIN..=LIMIT_BYTES_MAX).contains(&bytes) {
+            return Err(Status::invalid_argument(format!(
+                "kvorum: cannot set a quota of {bytes} bytes: it must be at least 1MiB and less than 8EiB, or 0 for no limit"
+            )));
+        }
+    }
+    let current = core.handle.state().cluster().notes().quotas();
+    let wanted = setting::changed(current, change);
+    if wanted == current {
+        return Ok(None);
+    }
+
+    let member = core.conditions().quota_status();
+    let limits = Limits::new(wanted, member.member_quota_bytes);
+    if (1..limits.soft_quota_bytes).contains(&limits.quota_bytes) {
+        return Err(Status::failed_precondition(format!(
+            "kvorum: the soft quota of {} would exceed the quota of {}; keep it at about four fifths of the quota",
+            rounded_size(limits.soft_quota_bytes),
+            rounded_size(limits.quota_bytes)
+        )));
+    }
+    if setting::refuses_at_once(member, change) && !change.accepts_refusals {
+        return Err(Status::failed_precondition(format!(
+            "kvorum: cannot set that limit without a confirmation: the store takes {}, so writes would be refused at once; \
+             check `kvorum du`, and try again",
+            rounded_size(member.used_bytes)
+        )));
+    }
+    Ok(Some(Quotas {
+        changes: current.changes + 1,
+        ..wanted
+    }))
+}
+
+pub(super) async fn write(core: &Core, context: &Context, quotas: Quotas) -> Result<(), Status> {
+    let applied = core
+        .write_entry(context, Content::Note(Note::Quotas(quotas)))
+        .await?;
+    applied.result.map_err(|error| refused(&error))?;
+    // A member with a full disk leaves the write to the leader, and may not have applied it.
+    core.barrier(context).await?;
+    if core.handle.state().cluster().notes().quotas() != quotas {
+        return Err(Status::aborted(
+            "kvorum: another request has changed the quotas at the same time; check `kvorum settings`, and try again",
+        ));
+    }
+    tracing::info!(
+        quota_bytes = quotas.quota_bytes,
+        soft_quota_bytes = quotas.soft_quota_bytes,
+        "changed the quotas of the cluster"
+    );
+    Ok(())
+}
