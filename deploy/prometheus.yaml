@@ -170,6 +170,22 @@ data:
               summary: "{{ $labels.instance }} is degraded ({{ $labels.condition }})."
               action: kvorum doctor names the cause and the next step.
 
+          - alert: KvorumSpaceLow
+            expr: kvorum_condition{job=~".+", alert="KvorumSpaceLow"} == 1
+            labels:
+              severity: warning
+            annotations:
+              summary: "The store of {{ $labels.instance }} is close to a quota."
+              action: kvorum doctor names the prefix that fills it, and the cure.
+
+          - alert: KvorumPrefixRefused
+            expr: kvorum_condition{job=~".+", alert="KvorumPrefixRefused"} == 1
+            labels:
+              severity: critical
+            annotations:
+              summary: "{{ $labels.instance }} has refused puts because of the soft quota."
+              action: kvorum doctor names the prefix that fills the store, and the cure.
+
           - alert: KvorumDiskLow
             expr: kvorum_disk_low{job=~".+"} == 1
             for: 5m

@@ -111,7 +111,8 @@ const Backup = { revision: 0, age_ms: 0, verified_age_ms: 0, error: "" };
 export const Report = {
   member: { id: ID, name: "", client_urls: [""], suffrage: "" }, reach: "", status: optional(Status),
   fsync_p99_us: 0, disk_free_bytes: 0, quota_bytes: 0, samples: [Sample], events: [Event], log: [LogEntry],
-  backup: optional(Backup),
+  backup: optional(Backup), quotas: optional({ soft_quota_bytes: 0 }),
+  main_prefixes: [{ path: BYTES, is_folder: FLAG, percent: 0, is_mostly_history: FLAG }],
 };
 export const Finding = { code: "", severity: "", member: "", problem: "", cause: "", advice: "", command: "" };
 export const Checkup = { member_id: ID, now_ms: 0, members: [Report], findings: [Finding], is_auth_enabled: FLAG };

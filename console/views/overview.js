@@ -8,7 +8,7 @@ import { SAMPLE_MS } from "../api/timeline.js";
 import { count, duration, rounded, size } from "../lib/format.js";
 import { html } from "../ui/html.js";
 import { loaded } from "../ui/load.js";
-import { Card, meter, notice, skeleton, unavailable } from "../ui/parts.js";
+import { Card, keyLink, meter, notice, skeleton, unavailable } from "../ui/parts.js";
 import { isDemo, sampleButton } from "./demo.js";
 import { Charts, clusterSamples } from "./overview/charts.js";
 import { Events } from "./overview/events.js";
@@ -49,8 +49,8 @@ function backupTile() {
 }
 
 function Tiles() {
-  const reports = (state.checkup?.members ?? []).flatMap(({ status, quota_bytes }) =>
-    status ? [{ ...status, quota_bytes }] : [],
+  const reports = (state.checkup?.members ?? []).flatMap(({ status, quota_bytes, quotas, main_prefixes }) =>
+    status ? [{ ...status, quota_bytes, quotas, main_prefixes }] : [],
   );
   const newest = reports.toSorted((a, b) => b.revision - a.revision).at(0);
   const fullest = reports.toSorted((a, b) => b.db_bytes_in_use - a.db_bytes_in_use).at(0);
@@ -63,16 +63,21 @@ function Tiles() {
   const all = members().length;
   const counted = reports.length < all ? `on ${reports.length} of ${all} members` : "on all members";
   const used = fullest.db_bytes_in_use;
-  const quota = fullest.quota_bytes;
+  const softQuota = fullest.quotas?.soft_quota_bytes;
+  const quota = softQuota || fullest.quota_bytes;
+  const limit = softQuota ? `${size(quota)} (soft)` : size(quota);
+  const main = fullest.main_prefixes.at(0);
   return html`
     ${newest.keys === 0 && !isHidden && !writesGoElsewhere() && notice("info", html`<div class="bar">
       <span>The store is empty. <a href="#/keys">Create a key</a>${isDemo() ? ", or start with some data:" : "."}</span>
         ${sampleButton()}</div>`)}
+    ${main && notice("warn", html`Space is low. ${keyLink(main.path, main.is_folder)} holds ${main.percent}% of the
+      store, mostly as ${main.is_mostly_history ? "history" : "live keys"}.`)}
     <dl class="tiles">
       ${isHidden
         ? tile("Keys", readableKeys(), "that you may read")
         : tile("Keys", count(newest.keys), `at revision ${count(newest.revision)}`)}
-      ${tile("Store", size(used), quota ? html`${meter(used / quota)} of ${size(quota)}` : "no quota")}
+      ${tile("Store", size(used), quota ? html`${meter(used / quota)} of ${limit}` : "no quota")}
       ${tile("Reads per second", rate(last?.reads), "in the last 10 s")}
       ${tile("Writes per second", rate(last?.writes), "in the last 10 s")}
       ${tile("Watchers", count(reports.reduce((sum, { watchers }) => sum + watchers, 0)), counted)}

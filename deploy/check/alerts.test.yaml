@@ -194,6 +194,29 @@ tests:
               summary: a is not ready for requests (cut-off).
               action: kvorum doctor names the cause and the next step.
 
+  - name: One application fills the store of a
+    interval: 1m
+    input_series:
+      - {series: 'kvorum_condition{job="raft-kv-store", instance="a", alert="KvorumSpaceLow"}', values: 0x10 1x20}
+      - {series: 'kvorum_condition{job="raft-kv-store", instance="a", alert="KvorumPrefixRefused"}', values: 0x20 1x10}
+    alert_rule_test:
+      - {alertname: KvorumSpaceLow, eval_time: 10m}
+      - alertname: KvorumSpaceLow
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {job: raft-kv-store, instance: a, alert: KvorumSpaceLow, severity: warning}
+            exp_annotations:
+              summary: The store of a is close to a quota.
+              action: kvorum doctor names the prefix that fills it, and the cure.
+      - {alertname: KvorumPrefixRefused, eval_time: 20m}
+      - alertname: KvorumPrefixRefused
+        eval_time: 21m
+        exp_alerts:
+          - exp_labels: {job: raft-kv-store, instance: a, alert: KvorumPrefixRefused, severity: critical}
+            exp_annotations:
+              summary: a has refused puts because of the soft quota.
+              action: kvorum doctor names the prefix that fills the store, and the cure.
+
   - name: A disk of a has few free inodes
     interval: 1m
     input_series:

@@ -144,6 +144,7 @@ EVERYWHERE: Json = PEER | {
     "auth": ROOT_USER | USERS,
     "backup": {"to": "s3://backups/new"},
     "settings": {"history": 0, "key-bytes-max": "8Ki"},
+    "softQuota": "4Gi",
     "nameOverride": "config",
     "commonLabels": {"team": "a", "app.kubernetes.io/component": "member"},
     "podLabels": {"mesh": "off"},

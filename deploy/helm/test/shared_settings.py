@@ -35,8 +35,9 @@ def _change_settings(release: Release, apply: Callable[[Json], object]) -> None:
     until("the shorter history is refused", lambda: "was not shortened" in logs())
     expect(has(3, 8192), "a refused change has taken effect")
 
-    apply({"settings": shorter, "allowShorterHistory": True})
+    apply({"settings": shorter, "allowShorterHistory": True, "softQuota": "3Gi"})
     until("both values are applied", lambda: has(2, 16384))
+    until("the soft quota is applied", lambda: "3GiB" in release.pod(0).execute("kvorum", "settings").stdout)
     print("    only values that are set are applied, and a shorter history only if it is allowed")
 
 

@@ -16,6 +16,11 @@ kvorum is finished, and must hold up nothing meanwhile: it is no hook, and no pa
 {{- $containers = append $containers (include "kvorum.jobContainer" (dict "root" $ "name" $name "args" $args "env" $env)) }}
 {{- end }}
 {{- end }}
+{{- with .Values.softQuota }}
+{{- /* Each site has its own, so a standby sets it too. */}}
+{{- $args := list "settings" "set" "soft-quota" . "--wait" "2d" }}
+{{- $containers = append $containers (include "kvorum.jobContainer" (dict "root" $ "name" "soft-quota" "args" $args "env" list)) }}
+{{- end }}
 {{- if include "kvorum.offline" . }}
 apiVersion: apps/v1
 kind: Deployment
