@@ -8,6 +8,7 @@ import os
 import random
 import signal
 import statistics
+import subprocess
 import sys
 import tempfile
 import time
@@ -19,9 +20,11 @@ from pathlib import Path
 
 from callers import Call, Client, go, java, python
 from common import fail
+from gateway import call as request
+from gateway import encode
 from hosts import KINDS, Hosts
 from slow_disks import SlowDisks
-from waiting import within
+from waiting import eventually, within
 
 # Deadlines of puts. The first is that of etcdctl.
 TIMEOUT_MS = 5_000
@@ -39,6 +42,9 @@ SLOW_INTERVAL_MS = 50
 SLOW_ATTEMPTS = 5
 # A system that elects nobody uses the whole patience in each event.
 ELECTIONS_MAX = 3
+RUNAWAY_QUOTA_BYTES = 320 << 20
+RUNAWAY_PATIENCE = 300
+COMPARED_KEYS = 50_000
 
 
 @dataclass
@@ -262,6 +268,45 @@ def flood(cluster: Hosts, trial: Trial) -> Result:
     return result
 
 
+def runaway(title: str, flags: list[str], cluster: Hosts, trial: Trial) -> Result:
+    """An event is one second after the neighbour's first refusal for space."""
+    if trial.kind == "kvorum":
+        # Versions without a soft quota refuse the command, and are measured as they are.
+        setting = ["soft-quota", f"{RUNAWAY_QUOTA_BYTES * 4 // 5}B", "--wait=1m", f"--endpoints={cluster.endpoints()}"]
+        subprocess.run([trial.program, "settings", "set", *setting], check=False, stdout=subprocess.DEVNULL)
+
+    with Client(go(cluster.endpoints(), LARGE_TIMEOUT_MS, "-bytes=500000", *flags, interval_ms=0)) as careless:
+        if not within(RUNAWAY_PATIENCE, lambda: any("space exceeded" in str(call.error) for call in careless.take())):
+            fail(f"{cluster.name} has not refused the {title} within {RUNAWAY_PATIENCE} s")
+        with Client(go(cluster.endpoints(), TIMEOUT_MS, "-overlap", "-bytes=1000")) as careful:
+            time.sleep(trial.events)
+            calls = careful.finish()
+    result = Result()
+    result.add_failures(f"{title}: failed puts of others", outcomes(calls))
+    return result
+
+
+def comparisons(cluster: Hosts, trial: Trial) -> Result:
+    """An event is one second of the comparisons."""
+    for first in range(0, COMPARED_KEYS, 125):
+        puts = [{"request_put": {"key": encode(f"compared/{number}")}} for number in range(first, first + 125)]
+        eventually("the keys are written", partial(request, cluster.client(0), "kv/txn", {"success": puts}))
+
+    flags = ["-callers=64", "-compare=compared/", f"-clients={trial.neighbours}"]
+    with Client(go(cluster.endpoints(), LARGE_TIMEOUT_MS, *flags, interval_ms=0)) as careless:
+        time.sleep(WARMUP)
+        with Client(go(cluster.endpoints(), LARGE_TIMEOUT_MS, "-overlap")) as careful:
+            careless.take()
+            time.sleep(trial.events)
+            compared = outcomes(careless.take())[None]
+            calls = careful.finish()
+    times = [call.end - call.start for call in calls if not call.error]
+    result = Result({"comparisons: median put of others": ms(statistics.median(times)) if times else "–"})
+    result.add_failures("comparisons: failed puts of others", outcomes(calls))
+    result.cells["comparisons: transactions"] = f"{compared / trial.events:,.0f}/s"
+    return result
+
+
 def full_load(cluster: Hosts, trial: Trial) -> Result:
     term = cluster.term()
     counted = outcomes([])
@@ -301,6 +346,7 @@ class Scenario:
     run: Callable[[Hosts, Trial], Result]
     # Other scenarios mostly wait, so all programs run them at the same time.
     needs_whole_machine: bool = False
+    quota_bytes: int | None = None
 
 
 FAST_DISK_SCENARIOS = {
@@ -309,6 +355,9 @@ FAST_DISK_SCENARIOS = {
     "cut-off": Scenario(cut_off),
     "slow-link": Scenario(slow_link),
     "flood": Scenario(flood, needs_whole_machine=True),
+    "creator": Scenario(partial(runaway, "runaway creator", ["-create"]), quota_bytes=RUNAWAY_QUOTA_BYTES),
+    "rewriter": Scenario(partial(runaway, "runaway rewriter", []), quota_bytes=RUNAWAY_QUOTA_BYTES),
+    "comparisons": Scenario(comparisons, needs_whole_machine=True),
     "full-load": Scenario(full_load, needs_whole_machine=True),
     "resets": Scenario(resets),
 }
@@ -326,6 +375,7 @@ def main() -> None:
         fail("this program changes mounts and links, so it needs its own namespaces; run bench/recovery")
     trial = Trial(**json.loads(sys.argv[1]))
     cluster = KINDS[trial.kind](trial.program, trial.directory)
+    cluster.quota_bytes = SCENARIOS[trial.scenario].quota_bytes
     if trial.scenario in SLOW_DISK_SCENARIOS:
         cluster.disks = SlowDisks(Path(tempfile.mkdtemp(dir=trial.directory)), cluster.size)
     with cluster:

@@ -30,6 +30,9 @@ class Status:
 class Hosts(Cluster):
     # A member uses these if they are set before it starts.
     disks: SlowDisks | None = None
+    quota_bytes: int | None = None
+
+    quota_flag = "--quota-backend-bytes"
 
     def prepare(self) -> None:
         prepare_namespaces()
@@ -61,7 +64,8 @@ class Hosts(Cluster):
         return self.inside(n).split() + (self.disks.launcher(n) if self.disks else [])
 
     def command(self, n: int) -> list[str]:
-        return [*self.launcher(n), *super().command(n)]
+        quota = [f"{self.quota_flag}={self.quota_bytes}"] if self.quota_bytes else []
+        return [*self.launcher(n), *super().command(n), *quota]
 
     def others(self, n: int) -> list[int]:
         return [other for other in range(self.size) if other != n]
@@ -130,6 +134,8 @@ class Hosts(Cluster):
 
 
 class KvorumHosts(Hosts, Kvorum):
+    quota_flag = "--quota-bytes"
+
     def command(self, n: int) -> list[str]:
         return [*super().command(n), "--allow-plaintext"]
 

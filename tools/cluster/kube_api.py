@@ -52,13 +52,13 @@ class KubeApi:
             "--enable-priority-and-fairness=false",
         )
 
-    def start_controller_manager(self, controllers: str) -> None:
+    def start_controller_manager(self, controllers: str, holds_lease: bool = False) -> None:
         """The API server must be ready."""
         self._start(
             "kube-controller-manager",
             f"--kubeconfig={self.kubeconfig}",
             f"--controllers={controllers}",
-            "--leader-elect=false",
+            f"--leader-elect={holds_lease}",
             "--secure-port=0",
             "--kube-api-qps=200",
         )

@@ -26,6 +26,8 @@ var (
 	size      = flag.Int("bytes", 100, "size of a value")
 	overlap   = flag.Bool("overlap", false, "start the next put without waiting for the last")
 	compacts  = flag.Bool("compact", false, "compact the history every second")
+	creates   = flag.Bool("create", false, "put a new key each time")
+	compared  = flag.String("compare", "", "put in a transaction that compares all keys with this prefix")
 )
 
 // Without this pause, callers that are refused would take the processor from the members.
@@ -66,7 +68,11 @@ func call(running context.Context, client *clientv3.Client, caller int) {
 	value := string(random)
 	var overlapping sync.WaitGroup
 	for number := 0; number == 0 || running.Err() == nil; number++ {
-		key := fmt.Sprintf("go/%d/%d/%d", *size, caller, number%4)
+		name := number
+		if !*creates {
+			name %= 4
+		}
+		key := fmt.Sprintf("go/%d/%d/%d", *size, caller, name)
 		if *overlap {
 			overlapping.Go(func() { put(client, caller, key, value) })
 		} else {
@@ -81,7 +87,7 @@ func put(client *clientv3.Client, caller int, key, value string) {
 	ctx, cancel := context.WithTimeout(context.Background(), *timeout)
 	defer cancel()
 	start := time.Now().UnixMicro()
-	_, err := client.Put(ctx, key, value)
+	err := write(ctx, client, key, value)
 	end := time.Now().UnixMicro()
 	if err == nil {
 		fmt.Println(caller, start, end, "ok")
@@ -89,6 +95,16 @@ func put(client *clientv3.Client, caller int, key, value string) {
 	}
 	fmt.Printf("%d %d %d %q\n", caller, start, end, err)
 	time.Sleep(failurePause)
+}
+
+func write(ctx context.Context, client *clientv3.Client, key, value string) error {
+	if *compared == "" {
+		_, err := client.Put(ctx, key, value)
+		return err
+	}
+	allExist := clientv3.Compare(clientv3.ModRevision(*compared), ">", 0).WithPrefix()
+	_, err := client.Txn(ctx).If(allExist).Then(clientv3.OpPut(key, value)).Commit()
+	return err
 }
 
 // compact keeps a long load within the quota. If a round fails, the next one does its work.
