@@ -35,8 +35,8 @@ impl Core {
     /// Searches whenever that is due, until the store has enough space again.
     async fn follow_shortage(&self, warned_at: &mut Option<Instant>) {
         let gauge = self.handle.space();
-        let start = self.handle.state().facts();
-        let mut shortage = Shortage::new(start.compacted);
+        let mut shortage = Shortage::new(self.handle.state().facts().compacted);
+        let mut since = Revision::MAX;
         let was_low = self.handle.store().1.fill.is_low;
         let mut searched = None;
         let mut due_at = Instant::now() + SURVEY_PATIENCE;
@@ -47,6 +47,10 @@ impl Core {
                 return;
             }
             let facts = self.handle.state().facts();
+            // The entries with which a member catches up are no present growth.
+            if self.handle.is_ready() {
+                since = since.min(facts.revision);
+            }
             let state = (facts.revision, fill.settled_compaction);
             let is_stale = gauge
                 .culprits()
@@ -62,7 +66,7 @@ impl Core {
             }
 
             let began = Instant::now();
-            let Some(search) = self.search_store(start.revision).await else {
+            let Some(search) = self.search_store(since).await else {
                 tokio::time::sleep(PAUSE_MIN).await;
                 continue;
             };

@@ -3,7 +3,8 @@
 //! The size of the store and the census of its keys must describe the same data, or the largest innocent prefix takes the blame
 //! for the difference. They disagree at two times:
 //! - After a compaction, the size includes the garbage until a survey has found it. The earlier prefixes stay until then.
-//! - After a start, the census lacks the old history, and the size may include old garbage. Only what has grown since is refused.
+//! - After a start, the census lacks the old history, and the size may include old garbage. A prefix is refused only if
+//!   it has most of the whole size even so, or of what has grown since.
 
 use kvorum_model::Revision;
 use kvorum_mvcc::inspect::MainPrefix;
@@ -11,8 +12,10 @@ use kvorum_mvcc::inspect::MainPrefix;
 use super::gauge::Fill;
 use super::rule::{Limits, Step};
 
-/// A prefix with less than this part of the store is never refused, and less growth needs no new search: one in so many bytes.
+/// A prefix with less than this part of the store is not refused, and less growth needs no new search: one in so many bytes.
 const SLIGHT_PART: u64 = 50;
+/// The same while only growth is refused. A runaway can pass its step by about twice this part after a start.
+const SLIGHT_GROWTH_PART: u64 = 200;
 
 /// The result of one search of the store.
 #[derive(Clone, Debug, Default)]
@@ -45,7 +48,12 @@ impl Culprits {
     /// Whether the store has grown so much since the search that the soft quota needs another.
     pub fn is_stale(&self, limits: Limits, fill: &Fill) -> bool {
         let growth = fill.used_bytes.saturating_sub(self.used_bytes);
-        limits.soft_quota_bytes > 0 && growth > limits.soft_quota_bytes / SLIGHT_PART
+        let part = if self.is_certain {
+            SLIGHT_PART
+        } else {
+            SLIGHT_GROWTH_PART
+        };
+        limits.soft_quota_bytes > 0 && growth > limits.soft_quota_bytes / part
     }
 
     /// Whether the store is noticeably smaller than at the search.
@@ -98,24 +106,40 @@ impl Shortage {
             self.awaited = None;
         }
 
-        let culprits = |mut prefixes: Vec<MainPrefix>, whole_bytes, is_certain| {
-            prefixes.retain(|prefix| prefix.bytes >= slight_bytes);
-            Culprits {
-                prefixes,
-                whole_bytes,
-                is_certain,
-                used_bytes: fill.used_bytes,
-            }
-        };
         if search.is_complete && self.awaited.is_none() {
-            self.certain = Some(culprits(search.main, search.census_bytes, true));
+            let main = search.main.iter().filter(|prefix| prefix.bytes >= slight_bytes);
+            self.certain = Some(Culprits {
+                prefixes: main.cloned().collect(),
+                whole_bytes: search.census_bytes,
+                is_certain: true,
+                used_bytes: fill.used_bytes,
+            });
         }
         match self.certain.clone() {
             Some(certain) => Culprits {
                 used_bytes: fill.used_bytes,
                 ..certain
             },
-            None => culprits(search.growing, fill.used_bytes, false),
+            None => self.in_doubt(search, fill.used_bytes),
+        }
+    }
+
+    fn in_doubt(&self, search: Search, used_bytes: u64) -> Culprits {
+        // With unknown garbage, the store may not have reached any step.
+        let is_first = |prefix: &MainPrefix| self.awaited.is_none() && prefix.bytes > used_bytes / 2;
+        let mut prefixes = Vec::from_iter(search.main.into_iter().filter(is_first));
+        prefixes.extend(
+            search
+                .growing
+                .into_iter()
+                .filter(|prefix| prefix.bytes >= used_bytes / SLIGHT_GROWTH_PART),
+        );
+        prefixes.truncate(2);
+        Culprits {
+            prefixes,
+            whole_bytes: used_bytes,
+            is_certain: false,
+            used_bytes,
         }
     }
 }
@@ -169,6 +193,18 @@ mod tests {
         assert_eq!(first(search(7, &[("quiet", 400)]), 0), "runaway");
         // Compactions that never pause must not keep the old prefixes for ever.
         assert_eq!(first(search(9, &[("next", 500), ("quiet", 400)]), 7), "next");
+    }
+
+    #[test]
+    fn live_keys_that_fill_the_store_are_refused_right_after_a_start() {
+        let early = Search {
+            is_complete: false,
+            ..search(0, &[("runaway", 600), ("quiet", 300)])
+        };
+        assert_eq!(
+            Shortage::new(0).judge(early, &fill(0)).prefixes,
+            prefixes(&[("runaway", 600)])
+        );
     }
 
     #[test]
