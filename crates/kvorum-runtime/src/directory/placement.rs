@@ -70,12 +70,12 @@ fn is_configured(options: &MemberOptions, entry: &Path) -> bool {
     parts.any(|part| part.starts_with(entry))
 }
 
-/// A member's directory directly below `dir` that is not kept data.
+/// A member's directory directly below `dir` that is neither kept data nor the stage of a restore.
 pub(crate) fn member_below(dir: &Path) -> Option<PathBuf> {
     let entries = std::fs::read_dir(dir).ok()?.flatten();
     entries
         .map(|entry| entry.path())
-        .find(|entry| !is_kept(entry) && is_member(entry))
+        .find(|entry| !is_kept(entry) && !entry.ends_with(RESTORING) && is_member(entry))
 }
 
 /// Whether a member has set its data aside in `dir`, which is therefore the right directory. That member must come back, whatever a

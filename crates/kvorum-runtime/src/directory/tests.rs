@@ -99,6 +99,7 @@ fn stage_is_installed_neither_over_another_member_nor_after_a_reset() {
     fs::remove_dir_all(options.data_dir.join("member")).unwrap();
     prepare(&options).unwrap();
     assert!(!is_initialized(&options.data_dir));
+    assert_eq!(placement::member_below(&options.data_dir), None);
 }
 
 #[test]

@@ -129,7 +129,9 @@ pub fn restore_from(
     progress: Progress<'_>,
 ) -> Result<RestoreReport, Error> {
     check_bump(how)?;
-    if how.store_only && !matches!(source, Source::Path(dir) if dir.is_dir()) {
+    // The target is about to be created, and must not pass for a missing source of the same name.
+    let is_directory = matches!(source, Source::Path(dir) if dir.is_dir());
+    if how.store_only && !is_directory {
         return Err(ErrorKind::Invalid.because(
             "--store-only needs the data directory of a member; check the source, or remove the flag",
         ));
@@ -140,7 +142,7 @@ pub fn restore_from(
     restore_with(options, |stage, store| {
         let state = match source {
             Source::Path(dir) if how.store_only => State::of_store(dir, store, stage, progress)?,
-            Source::Path(dir) if dir.is_dir() => State::of_directory(options, dir, store, stage, progress)?,
+            Source::Path(dir) if is_directory => State::of_directory(options, dir, store, stage, progress)?,
             source => State::of_snapshot(Saved::open(source, stage)?, store, how, progress)?,
         };
         Ok((state, how.clone()))
