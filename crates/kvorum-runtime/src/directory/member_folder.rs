@@ -2,29 +2,31 @@
 //!
 //! Only the operator knows which of the two was meant, so each message has the commands for both.
 
+use std::ops::RangeInclusive;
 use std::path::Path;
 
 use kvorum_api::admin::etcd_ids::etcd_cluster_id;
+use kvorum_node::NodeStatus;
 use kvorum_node::shell::word;
 use kvorum_options::MemberOptions;
 
 use super::aside;
-use super::identity::Identity;
+use super::identity::{Identity, initial_member_id};
 use super::moves::entries;
 use super::notes::FENCED;
 use super::placement::is_kept;
 use super::places::{Layout, Places};
 use super::table::{self, MEMBER};
 
-/// With etcd's flags, the releases from this feature level on have created `member`.
-pub(crate) const FENCING_LEVEL: u32 = 7;
+/// The feature levels of versions 0.4 to 0.6. With etcd's flags, they create `member`, but leave no note of that.
+const UNNOTED_LEVELS: RangeInclusive<u32> = 7..=9;
 
 /// Whether `member` has vanished from beside a root at the top.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Vanished {
     No,
     Yes,
-    /// Releases up to 0.6 leave no note of their fence. The member had one if it has run a release of the [`FENCING_LEVEL`].
+    /// Only the member's state can tell: see [`had_unnoted_fence`].
     IfFenced,
 }
 
@@ -49,6 +51,19 @@ fn began_with_etcds_flags(identity: &Identity) -> bool {
     } else {
         identity.cluster_id() == etcd_cluster_id(&identity.initial_members)
     }
+}
+
+/// Whether the member has last run a release that leaves no note, in a cluster that `kvorum serve` has not bootstrapped.
+pub(crate) fn had_unnoted_fence(identity: &Identity, stored: &NodeStatus) -> bool {
+    let members = &stored.cluster.members;
+    let own = members
+        .get(&identity.member)
+        .filter(|own| own.incarnation == identity.incarnation);
+    let has_native_ids = members.values().any(|member| {
+        let native = initial_member_id(&identity.token, &member.name);
+        member.id == native || stored.configuration.removed.contains(&native)
+    });
+    own.is_some_and(|own| UNNOTED_LEVELS.contains(&own.feature_level)) && !has_native_ids
 }
 
 pub(crate) fn vanished_advice(options: &MemberOptions) -> String {

@@ -100,9 +100,10 @@ async fn old_root_without_its_member_folder_is_refused_with_both_ways_on() {
     let mut machine = Machine::new().await;
     machine.serves(0).await;
     machine.shell(TO_OLD_ROOT).await;
+    machine.serves(1).await;
     machine.shell("rm -r data/member").await;
     machine.follow("to keep the data").await;
-    machine.serves(1).await;
+    machine.serves(2).await;
 
     machine.shell("rm -r data/member").await;
     machine.follow("to reset the member").await;

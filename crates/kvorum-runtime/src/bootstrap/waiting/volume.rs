@@ -14,7 +14,7 @@ use crate::bootstrap::{evidence, initial};
 use crate::directory::claim::Claim;
 use crate::directory::contents::Contents;
 use crate::directory::identity::Identity;
-use crate::directory::member_folder::{FENCING_LEVEL, Vanished, vanished_advice};
+use crate::directory::member_folder::{Vanished, had_unnoted_fence, vanished_advice};
 use crate::directory::notes::{MET_OTHER, MetOther, Notes, REMOVED, REMOVED_ID, USED};
 use crate::directory::placement::{self, refuse_nested_cluster, refuse_unfinished_restore};
 use crate::directory::places::{Layout, Places};
@@ -125,7 +125,7 @@ impl Volume {
         let has_vanished = match contents.vanished {
             Vanished::No => false,
             Vanished::Yes => true,
-            Vanished::IfFenced => self.has_run_at(self.identity.as_ref()?, FENCING_LEVEL),
+            Vanished::IfFenced => self.had_fence(self.identity.as_ref()?),
         };
         if has_vanished {
             return Some(vanished_advice(&self.options));
@@ -133,15 +133,14 @@ impl Volume {
         contents.bar.map(|bar| bar.to_string())
     }
 
-    /// Whether the member has published this feature level or a later one. Files that cannot be read count as recent.
-    fn has_run_at(&self, identity: &Identity, level: u32) -> bool {
+    /// Files that cannot be read count as fenced, because a start would create `member` again before it fails.
+    fn had_fence(&self, identity: &Identity) -> bool {
         let stored = self
             .stored
             .get_or_init(|| stored::read(&self.options, identity, &self.claim).ok());
-        stored.as_ref().is_none_or(|stored| {
-            let own = stored.status.cluster.members.get(&identity.member);
-            own.is_some_and(|own| own.incarnation == identity.incarnation && own.feature_level >= level)
-        })
+        stored
+            .as_ref()
+            .is_none_or(|stored| had_unnoted_fence(identity, &stored.status))
     }
 
     /// What the directory holds now. If that cannot be read, it [has changed](Volume::has_changed).
