@@ -303,6 +303,7 @@ fn term_messages() -> [Vec<u8>; 5] {
         TermBody::Recall(id),
         TermBody::Recalled { up_to: id, last: 9 },
         TermBody::Room(kvorum_node::DiskRoom::default()),
+        TermBody::Abandon(6),
     ];
     bodies.map(|body| {
         let message = TermMessage {

@@ -94,7 +94,7 @@ impl Forwards {
     }
 
     /// Removes the chosen forwards. Returns their writes in the order in which they were sent.
-    fn take_if(&mut self, is_chosen: impl Fn(Token, &Forward) -> bool) -> Vec<Proposal> {
+    fn take_if(&mut self, mut is_chosen: impl FnMut(Token, &Forward) -> bool) -> Vec<Proposal> {
         let chosen = self
             .by_number
             .iter()
@@ -303,10 +303,19 @@ impl Node {
         let now = context.now;
         let patience = 2 * self.options.raft.election_timeout;
         let applies = !self.is_stuck() && !self.raft.is_damaged();
-        let unknown = self.forwards.take_if(|_, forward| match forward.bound {
-            Some(_) if applies => last_deadline(&forward.proposals) <= now,
+        let mut abandoned = Vec::new();
+        let unknown = self.forwards.take_if(|number, forward| match forward.bound {
+            Some(_) if applies && now < last_deadline(&forward.proposals) => false,
+            Some(binding) if applies => {
+                abandoned.push((forward.leader, binding.term, number));
+                true
+            }
             _ => forward.sent_at + patience < now,
         });
+        // FW6: the callers retry, so a slow leader would otherwise spend all its time on attempts that have timed out.
+        for (leader, term, number) in abandoned {
+            self.send_in_term(leader, term, TermBody::Abandon(number));
+        }
         context.fail(seqs(&unknown), WriteFailure::LeaderLost);
     }
 

@@ -54,6 +54,7 @@ impl Node {
             TermBody::Recall(up_to) => self.recall_received(from, term, up_to),
             TermBody::Recalled { up_to, last } => self.recall_answered(context, term, up_to, last),
             TermBody::Room(room) => self.deletions.budget.note_peer(from, room, self.now),
+            TermBody::Abandon(number) => self.writes.drop_gathered(from, number),
         }
         self.end_step(context);
     }

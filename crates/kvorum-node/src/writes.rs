@@ -106,6 +106,18 @@ impl Writes {
         proposals.any(|proposal| proposal.seq & Node::INTERNAL != 0)
     }
 
+    /// FW6: forgets a forward that still waits for the log, as if a connection had lost it.
+    pub(crate) fn drop_gathered(&mut self, from: MemberId, number: Token) {
+        let place = self.gathered.iter().position(|gathered| match gathered {
+            Gathered::Peer { member, id, .. } => (*member, *id) == (from, number),
+            Gathered::Local(_) => false,
+        });
+        // The first one stays, because its deletions may be being measured.
+        if let Some(place @ 1..) = place {
+            self.gathered.remove(place);
+        }
+    }
+
     /// Whether a forward of `from` with at most this number waits for the log.
     pub(crate) fn has_gathered(&self, from: MemberId, up_to: Token) -> bool {
         self.gathered.iter().any(|gathered| match gathered {

@@ -14,6 +14,7 @@ const FORWARD: u8 = 11;
 const RECALL: u8 = 12;
 const RECALLED: u8 = 13;
 const ROOM: u8 = 14;
+const ABANDON: u8 = 15;
 
 /// A message between the leader of `term` and another member.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,6 +61,8 @@ pub enum TermBody {
     },
     /// From a voter to the other voters, while one of their disks is tight. It stays valid in later terms.
     Room(DiskRoom),
+    /// Tells the leader that nobody waits for the forward with this number any more.
+    Abandon(Token),
 }
 
 impl TermBody {
@@ -67,6 +70,7 @@ impl TermBody {
     pub(crate) fn feature_level(&self) -> u32 {
         match self {
             TermBody::Room(_) => 9,
+            TermBody::Abandon(_) => 10,
             _ => TermMessage::FEATURE_LEVEL,
         }
     }
@@ -83,6 +87,7 @@ impl TermMessage {
             TermBody::Recall(_) => RECALL,
             TermBody::Recalled { .. } => RECALLED,
             TermBody::Room(_) => ROOM,
+            TermBody::Abandon(_) => ABANDON,
         };
         let command_bytes: usize = match &self.body {
             TermBody::Forward { commands, .. } => commands.iter().map(|command| command.len() + 4).sum(),
@@ -107,6 +112,7 @@ impl TermMessage {
                 up_to.put(&mut out);
                 out.put_u64_le(*last);
             }
+            TermBody::Abandon(number) => out.put_u64_le(*number),
             TermBody::Room(room) => {
                 out.put_u64_le(room.applied);
                 out.put_u64_le(room.free_bytes);
@@ -136,6 +142,7 @@ impl TermMessage {
                 up_to: ForwardId::take(&mut bytes)?,
                 last: take_u64(&mut bytes)?,
             },
+            ABANDON => TermBody::Abandon(take_u64(&mut bytes)?),
             ROOM => TermBody::Room(DiskRoom {
                 applied: take_u64(&mut bytes)?,
                 free_bytes: take_u64(&mut bytes)?,
@@ -217,7 +224,7 @@ impl LaneMessage {
         match self {
             LaneMessage::Peer(message) => message.lane(),
             LaneMessage::Term(message) => match message.body {
-                TermBody::Announcement(_) | TermBody::Room(_) => Lane::Control,
+                TermBody::Announcement(_) | TermBody::Room(_) | TermBody::Abandon(_) => Lane::Control,
                 TermBody::Forward { .. } | TermBody::Recall(_) | TermBody::Recalled { .. } => Lane::Bulk,
             },
         }
@@ -242,7 +249,7 @@ impl LaneMessage {
     /// The message that `bytes` hold. Commands and entries share their buffer.
     pub fn decode(bytes: Bytes) -> Result<LaneMessage, WireError> {
         match bytes[..] {
-            [VERSION, kind @ ANNOUNCEMENT..=ROOM, ..] => {
+            [VERSION, kind @ ANNOUNCEMENT..=ABANDON, ..] => {
                 TermMessage::decode(kind, bytes.slice(2..)).map(LaneMessage::Term)
             }
             _ => PeerMessage::decode(bytes).map(LaneMessage::Peer),

@@ -396,3 +396,31 @@ fn fw5_an_abandoned_write_that_waits_for_the_log_is_not_appended() {
         assert_eq!(member.node.raft().last(), last);
     }
 }
+
+#[test]
+fn fw6_a_leader_drops_a_waiting_forward_that_its_sender_has_abandoned() {
+    let mut member = Follower::connected();
+    member.lead();
+    let before = member.node.raft().last().index;
+    for number in 1..=5 {
+        assert!(!member.refuses(3, forward_id(number)));
+    }
+    member.receive(3, TermBody::Abandon(4));
+    member.persist();
+    assert_eq!(member.node.raft().last().index, before + 4);
+}
+
+#[test]
+fn fw6_only_a_leader_that_can_read_it_hears_of_an_abandoned_forward() {
+    for level in [9, 10] {
+        let mut follower = Follower::connected();
+        follower.node.peer_connected(2, level);
+        follower.write(&[7]);
+        let notice = TermBody::Abandon(follower.expect_forward(2, &[7]).number);
+        for (time, is_due) in [(7_000_000, false), (2_000_000, level == 10)] {
+            follower.pass(time);
+            let mut sent = follower.node.take_term_messages();
+            assert_eq!(sent.any(|message| message.body == notice), is_due);
+        }
+    }
+}
