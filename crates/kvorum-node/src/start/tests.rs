@@ -309,7 +309,10 @@ fn permission_to_bootstrap_does_not_outrank_evidence() {
 
     let begin = Step::Take(Origin::Initial);
     assert_eq!(step(|own, _| own.backup = Backup::NotFound), begin);
-    assert_eq!(step(|own, _| own.backup = Backup::Unreadable), Step::Wait(Obstacle::UnreadBackup));
+    assert_eq!(
+        step(|own, _| own.backup = Backup::Unreadable),
+        Step::Wait(Obstacle::UnreadBackup)
+    );
     assert_eq!(step(|own, _| own.is_forced = true), begin);
     assert_eq!(step(|own, _| own.is_standby = true), begin);
     assert_eq!(step(|_, all| all[0].has_snapshot = true), begin);

@@ -205,7 +205,10 @@ impl Sources {
             )),
             Choice::Path(path) => Ok(match snapshot {
                 Some(file) => Demand::of_snapshot(file),
-                None => { let places = Places::at(path); Demand::of_directory(path, &places.dir(Part::Log), &places.dir(Part::Store)) }
+                None => {
+                    let places = Places::at(path);
+                    Demand::of_directory(path, &places.dir(Part::Log), &places.dir(Part::Store))
+                }
             }),
             Choice::Elsewhere(name) => Err(format!(
                 "{name} has the newest data; run `kvorum recover` on the machine of {name}"
