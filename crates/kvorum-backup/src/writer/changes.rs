@@ -308,7 +308,6 @@ impl Shipper {
             head.ledger.serial += TAKEOVER_SERIALS;
         }
         archive.put_head(&head)?;
-        self.lookout.has_uploaded = true;
         if is_first {
             // Only now: a member that cannot write must not outrank the one that can.
             self.shared

@@ -41,7 +41,7 @@ pub(super) struct Lookout {
     pub is_sure: bool,
     /// Whether this member has made the tip.
     pub is_own: bool,
-    /// Whether this member has stored an object since it read the owner.
+    /// Whether this member has stored changes since it read the owner.
     pub has_uploaded: bool,
     pub miss: Option<Miss>,
     /// Why the notice cannot be read. That is reported, but keeps no change from being stored.
@@ -51,6 +51,7 @@ pub(super) struct Lookout {
     /// How long the last two reads of the head have taken.
     latencies: [Duration; 2],
     owner_read_at: Option<Instant>,
+    owner_checked_at: Option<Instant>,
     head_read_at: Option<Instant>,
     notice_read_at: Option<Instant>,
 }
@@ -69,6 +70,7 @@ impl Lookout {
             predecessors: Vec::new(),
             latencies: Default::default(),
             owner_read_at: None,
+            owner_checked_at: None,
             head_read_at: None,
             notice_read_at: None,
         }
@@ -117,9 +119,7 @@ impl Lookout {
         if let Some(writer) = tick.peers.writer().filter(|_| tick.pace == Pace::Quiet) {
             self.follow(writer);
         }
-        if self.has_uploaded && tick.is_due(self.owner_read_at, OWNER_PATIENCE) {
-            self.expire();
-        }
+        self.check_owner(tick)?;
         let is_settled =
             self.is_sure && self.archive.is_some() && self.stored.is_some() && self.miss.is_none();
         if !is_settled || tick.is_due(self.head_read_at, tick.pace.head()) {
@@ -132,6 +132,19 @@ impl Lookout {
         }
         if (tick.pace != Pace::Quiet || self.is_own) && tick.is_due(self.notice_read_at, tick.pace.notice()) {
             self.read_notice(tick)?;
+        }
+        Ok(())
+    }
+
+    /// Makes the next look find a new owner. It takes one request, where opening the location anew takes three.
+    fn check_owner(&mut self, tick: &Tick) -> Result<(), Error> {
+        let read_at = self.owner_read_at.max(self.owner_checked_at);
+        if self.has_uploaded && tick.is_due(read_at, OWNER_PATIENCE) {
+            if self.shared.options.location.owner()? != Some(tick.standing.cluster) {
+                self.expire();
+            }
+            self.has_uploaded = false;
+            self.owner_checked_at = Some(tick.now);
         }
         Ok(())
     }
