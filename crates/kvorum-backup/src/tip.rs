@@ -1,9 +1,14 @@
 //! The end of a backup, found without listing all of its objects.
 
+use kvorum_raft::EntryKind;
+use xxhash_rust::xxh3::xxh3_64;
+
 use crate::{Archive, Catalog, Error, Mark, Plan, Point};
 
 /// The newest objects may begin so many entries before the last object that the head names.
 const ENTRIES_BEFORE_HEAD: u64 = 900;
+/// So many objects beyond the head are searched for a mark. A busy writer stores fewer between two heads.
+const OBJECTS_BEYOND_HEAD_MAX: usize = 64;
 
 /// The newest state in a backup, with the facts that identify its history.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -33,7 +38,10 @@ impl Archive {
             Some(head) => head.ledger.term,
             None => self.stored_term(&catalog, point.index)?,
         };
-        let head_of_term = head.filter(|head| term.is_some() && head.ledger.term == term);
+        let mark = match term {
+            Some(term) => self.last_mark(&catalog, term, point.index)?,
+            None => None,
+        };
         let written = catalog
             .points()
             .filter(|known| known.revision == point.revision)
@@ -41,9 +49,45 @@ impl Archive {
         Ok(Some(Tip {
             point,
             term,
-            mark: head_of_term.and_then(|head| head.ledger.mark),
+            mark,
             written_ms: written.map(|written| written.wall_ms).filter(|ms| *ms > 0),
         }))
+    }
+
+    /// The mark of the entry at `index`, which has this `term`. The head lacks it if an election lies between the two.
+    fn last_mark(&self, catalog: &Catalog, term: u64, index: u64) -> Result<Option<Mark>, Error> {
+        let Some(head) = &catalog.head else {
+            return Ok(None);
+        };
+        if head.ledger.term == Some(term) || head.ledger.mark.is_none() {
+            return Ok(head.ledger.mark);
+        }
+        let mut read_to = head.point.index;
+        let later = catalog
+            .changes
+            .keys()
+            .filter(|changes| changes.last > head.point.index);
+        for changes in later.take(OBJECTS_BEYOND_HEAD_MAX) {
+            if changes.first > read_to + 1 {
+                break;
+            }
+            let entries = match self.entries(changes) {
+                Err(Error::Damaged { .. }) => break,
+                entries => entries?,
+            };
+            let first = entries
+                .iter()
+                .find(|entry| entry.term == term && entry.kind == EntryKind::Command && entry.index <= index);
+            if let Some(first) = first {
+                return Ok(Some(Mark {
+                    index: first.index,
+                    hash: xxh3_64(&first.data),
+                }));
+            }
+            read_to = read_to.max(changes.last);
+        }
+        // A term without a command has no mark of its own.
+        Ok(head.ledger.mark.filter(|_| read_to >= index))
     }
 
     /// The term of an entry with which an object of changes ends.

@@ -78,14 +78,19 @@ impl History {
             marks: other.marks.clone(),
             marks_from: other.marks_from,
         };
-        let mark = self.marks.values().next_back();
-        let by_mark = mark.map(|hash| log.compare(self.index, Claim::Mark(Some(*hash))));
+        // A backup may not know its very last mark, so the claim is only about the entry of the known one.
+        let mark = self.marks.last_key_value();
+        let by_mark = mark.map(|(index, hash)| log.compare(*index, Claim::Mark(Some(*hash))));
         let by_term = self.term.map(|term| log.compare(self.index, Claim::Term(term)));
         match (by_term, by_mark) {
             (Some(Answer::HasAnother), _) | (_, Some(Answer::HasAnother)) => Some(false),
             (Some(Answer::Has), Some(Answer::Has)) => Some(true),
-            // Data from earlier versions has no marks, and unrelated clusters use the same terms.
-            (Some(Answer::Has), None) if self.cluster == other.cluster => Some(true),
+            // Data from earlier versions has no marks, but old disks and unrelated clusters use the same terms.
+            (Some(Answer::Has), None)
+                if self.cluster == other.cluster && log.mark_at(self.index).is_none() =>
+            {
+                Some(true)
+            }
             _ => None,
         }
     }
@@ -165,6 +170,8 @@ mod tests {
         successor.revision += 1_000_000;
         let mut forgetful = later.clone();
         forgetful.terms.pop_first();
+        let mut unmarked = later.clone();
+        unmarked.marks.clear();
 
         for (case, own, other, expected) in [
             ("earlier", &common, &later, Surplus::None),
@@ -190,6 +197,12 @@ mod tests {
             (
                 "old disks, more writes",
                 &later,
+                &common.then(3, 50),
+                Surplus::Unknown,
+            ),
+            (
+                "only an equal term",
+                &unmarked,
                 &common.then(3, 50),
                 Surplus::Unknown,
             ),

@@ -203,10 +203,12 @@ pub(super) fn hidden_in_backup(
         ));
     }
 
+    let mut running = survey.reports.iter().filter_map(|report| report.data.running());
+    let is_reported = clusters.contains(&found.owner) && running.any(|member| member.has_foreign_backup);
     let stored = found
         .history
         .as_ref()
-        .filter(|_| location::is_ahead(survey, backup))?;
+        .filter(|_| is_reported || location::is_ahead(survey, backup))?;
     let (_, newest) = survey.newest()?;
     let has = has_or_may_have(stored.writes_beyond(&newest.known_history()))?;
     Some(format!(
