@@ -131,10 +131,7 @@ impl Participant {
     fn policy(&self) -> Option<Policy> {
         let running = self.memory().running.clone();
         match running {
-            Some((handle, _)) => Some(Policy::of(
-                &handle.state().auth(),
-                handle.state().cluster().settings,
-            )),
+            Some((handle, _)) => Some(Policy::of(&handle.state().auth(), &handle.state().cluster())),
             None => self.memory().stored_policy.clone(),
         }
     }

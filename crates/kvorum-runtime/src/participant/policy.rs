@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_api::admin::etcd_ids::first_8;
 use kvorum_model::{Access, KeyRange, Permission};
-use kvorum_mvcc::{AuthState, Settings};
+use kvorum_mvcc::{AuthState, ClusterState};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -24,7 +24,7 @@ pub(crate) struct Policy {
 }
 
 impl Policy {
-    pub(crate) fn of(auth: &AuthState, settings: Settings) -> Policy {
+    pub(crate) fn of(auth: &AuthState, cluster: &ClusterState) -> Policy {
         let escaped = |name: &str| name.escape_debug().to_string();
         let users = auth.users().map(|user| {
             let roles = auth.user(user).into_iter().flatten();
@@ -43,12 +43,22 @@ impl Policy {
             users: users.collect(),
             roles: roles.collect(),
             passwords: passwords.collect(),
-            settings: BTreeMap::from([
-                ("history".to_owned(), span(settings.history_ms)),
-                ("key-bytes-max".to_owned(), format!("{}B", settings.key_bytes_max)),
-            ]),
+            settings: settings(cluster),
         }
     }
+}
+
+/// The values are exact, so that the operator can set them again.
+fn settings(cluster: &ClusterState) -> BTreeMap<String, String> {
+    let size = |bytes: u64| format!("{bytes}B");
+    let quotas = cluster.notes().quotas();
+    let settings = [
+        ("history", span(cluster.settings.history_ms)),
+        ("key-bytes-max", size(cluster.settings.key_bytes_max)),
+        ("quota", quotas.quota_bytes.map_or("unset".to_owned(), size)),
+        ("soft-quota", size(quotas.soft_quota_bytes)),
+    ];
+    settings.map(|(name, value)| (name.to_owned(), value)).into()
 }
 
 fn describe(Permission { access, range }: &Permission) -> String {

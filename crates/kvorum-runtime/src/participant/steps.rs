@@ -200,7 +200,7 @@ impl Participant {
         }
         let data = match stored::read(&self.options, identity, claim) {
             Ok(stored) => {
-                self.memory().stored_policy = Some(Policy::of(&stored.auth, stored.status.cluster.settings));
+                self.memory().stored_policy = Some(Policy::of(&stored.auth, &stored.status.cluster));
                 Data::of(&stored.status, stored.history, None)
             }
             Err(error) => Data::Unreadable(error.to_string()),

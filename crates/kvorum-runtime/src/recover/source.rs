@@ -294,7 +294,7 @@ impl Sources {
             history: History::of(&view, cluster.uuid),
             digest: machine.digest(),
             feature_level: cluster.feature_level,
-            policy: Policy::of(&view.auth(), cluster.settings),
+            policy: Policy::of(&view.auth(), &cluster),
             seats: seats(&configuration, &cluster),
             size: Size::of(&cluster).map(Size::get),
             sites: SiteReport::of(view.following().as_deref()),
