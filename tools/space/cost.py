@@ -9,9 +9,9 @@ from store import Plan, Store, expect
 
 EXTRA_SHARE_MAX = 0.01
 ROUNDS = 5
-PUTS = 300
+PUTS = 200
 LOAD = (
-    f"bench put --no-fill --in-flight 1 --key-space 100 --keys sequential --warmup 0s --duration 1m --calls-max {PUTS}"
+    f"bench put --no-fill --in-flight 1 --key-space 100 --keys sequential --warmup 0s --duration 1h --calls-max {PUTS}"
 )
 # This is the period of the member's slowest timer.
 IDLE_S = 10

@@ -623,12 +623,15 @@ async fn standby_copies_beyond_its_soft_quota_and_applies_it_once_promoted() {
     let source = writer(dir.path(), &[]).await;
     let new = standby("b", dir.path(), &source).await;
     done(&new, "settings set soft-quota 1MiB").await;
-    source
-        .client()
-        .put("runaway", crate::damage::incompressible(1_130_000))
-        .await
-        .unwrap();
-    caught_up(&new, &source).await;
+    // A standby stores larger steps twice for a moment, which would matter in so small a store.
+    for _ in 0..3 {
+        source
+            .client()
+            .put("runaway", crate::damage::incompressible(375_000))
+            .await
+            .unwrap();
+        caught_up(&new, &source).await;
+    }
 
     succeeds(&new, "promote").await;
     done(&new, "put quiet v").await;
