@@ -358,9 +358,7 @@ impl Volume {
         let content = self.content();
         self.identity = None;
         self.damage = None;
-        if let Some(Some(stored)) = self.stored.take() {
-            stored.as_kept().record(&place);
-        }
+        let stored = self.stored.take().flatten();
 
         if is_spare {
             tracing::info!(
@@ -372,6 +370,9 @@ impl Volume {
         self.claim
             .set_aside(&place)
             .map_err(|error| self.unusable(format!("cannot set its data aside: {error}")))?;
+        if let Some(stored) = stored {
+            stored.as_kept().record(&place);
+        }
         tracing::warn!(
             revision = content.map(|content| content.revision),
             "set aside the data that this member had before its removal, in {}; `kvorum restore` reads it; delete it when you \
