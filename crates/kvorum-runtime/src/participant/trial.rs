@@ -41,7 +41,12 @@ pub(super) fn try_setting_aside(options: &MemberOptions) -> Result<(), String> {
             store.display()
         )),
         // The command counts the room itself, and has better advice for a full disk.
-        Err(error) if !matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::StorageFull) => {
+        Err(error)
+            if !matches!(
+                error.kind(),
+                io::ErrorKind::NotFound | io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
+            ) =>
+        {
             Err(format!(
                 "cannot rename the directories in {}: {error}; repair that, or stop that member",
                 store.display()
