@@ -80,7 +80,7 @@ impl Files {
         Files::in_places(places.with(layout))
     }
 
-    fn in_places(places: Places) -> Files {
+    pub(super) fn in_places(places: Places) -> Files {
         Files {
             data: places.data.clone(),
             snap: places.data.join("member/snap"),

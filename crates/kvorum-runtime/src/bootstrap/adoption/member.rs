@@ -14,11 +14,13 @@ use tokio::sync::watch;
 use super::files::Files;
 use super::message::{self, Heritage};
 use super::survey::{Round, Survey};
-use super::{advice, checks, choosing, unswap, unusable};
+use super::{advice, checks, choosing, new_identity, unswap, unusable};
 use crate::bootstrap::context::StartContext;
 use crate::bootstrap::restore::state::{State, new_store};
 use crate::directory::others;
+use crate::directory::places::Layout;
 use crate::ending::StartError;
+use crate::peers::handshake::own_hello;
 
 /// Between two rounds of questions.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -158,6 +160,10 @@ impl<'a> Adopter<'a> {
                 Step::Choose(Choice::Supports(chosen)) if chosen == rank && self.expects_voter(&round) => {
                     std::thread::sleep(PAUSE)
                 }
+                Step::Choose(Choice::Founder(founder)) if founder != rank => {
+                    self.suit_cluster(founder, &round, context)?;
+                    self.choose(Choice::Founder(founder), &round)?;
+                }
                 Step::Choose(choice) => self.choose(choice, &round)?,
                 _ if self.hash_next(&survey.spans, stopped)? => {}
                 wait => {
@@ -176,6 +182,32 @@ impl<'a> Adopter<'a> {
                     std::thread::sleep(PAUSE);
                 }
             }
+        }
+        Ok(())
+    }
+
+    /// Puts the root at the top if this member is late, and its cluster can still roll back to a release that needs it there.
+    fn suit_cluster(
+        &mut self,
+        founder: Rank,
+        round: &Round,
+        context: &StartContext<'_>,
+    ) -> Result<(), StartError> {
+        let Some(address) = &round.serving else {
+            return Ok(());
+        };
+        let (cluster_id, own) = self.ids();
+        let identity = new_identity(self.options, cluster_id, own, founder)?;
+        let question = own_hello(&identity, 0, &MemberRecord::default());
+        let answer = context.unless_stopped(context.calls.ask(address, question))?;
+        // Without an answer, the top is right at any level.
+        let level = answer.map_or(0, |hello| hello.feature_level);
+        if Layout::of_new_member(self.options, level) == Layout::Top {
+            self.files
+                .remove_conversion()
+                .map_err(|error| refusal(self.options, error))?;
+            self.files = Files::in_places(self.files.places.with(Layout::Top));
+            checks::places(&self.files).map_err(|why| refusal(self.options, why))?;
         }
         Ok(())
     }

@@ -16,7 +16,7 @@ mod unswap;
 
 use kvorum_api::admin::etcd_ids::first_8;
 use kvorum_mvcc::{LsmStore, lsm};
-use kvorum_node::adoption::Choice;
+use kvorum_node::adoption::{Choice, Rank};
 use kvorum_options::{Address, MemberOptions};
 use kvorum_proto::kvorum::v1::Adoption;
 use kvorum_wal::{HardState, RealDisk, Write};
@@ -166,20 +166,7 @@ fn finish(options: &MemberOptions) -> Result<(), StartError> {
         );
         return Err(unusable(options, why));
     }
-    // The upper half is the ID of the cluster. The lower one keeps members away that descend from other data.
-    let origin = [founder.term, founder.index, founder.member]
-        .map(u64::to_le_bytes)
-        .concat();
-    let identity = Identity {
-        member: standing.rank.member,
-        name: options.name.clone(),
-        token: options.cluster_token.clone(),
-        token_hash: u128::from(stored.cluster_id) << 64 | u128::from(first_8(&Sha256::digest(origin))),
-        cluster_uuid: 0,
-        incarnation: incarnation()?,
-        initial_members: Vec::new(),
-        started: false,
-    };
+    let identity = new_identity(options, stored.cluster_id, standing.rank.member, founder)?;
     let places = files
         .finish(is_founder)
         .map_err(|error| unusable(options, error.to_string()))?;
@@ -193,6 +180,29 @@ fn finish(options: &MemberOptions) -> Result<(), StartError> {
     places.join(" and ")
        );
     Ok(())
+}
+
+/// The identity of a member of etcd in the cluster that descends from the data of `founder`.
+fn new_identity(
+    options: &MemberOptions,
+    cluster_id: u64,
+    member: u64,
+    founder: Rank,
+) -> Result<Identity, StartError> {
+    // The upper half is the ID of the cluster. The lower one keeps members away that descend from other data.
+    let origin = [founder.term, founder.index, founder.member]
+        .map(u64::to_le_bytes)
+        .concat();
+    Ok(Identity {
+        member,
+        name: options.name.clone(),
+        token: options.cluster_token.clone(),
+        token_hash: u128::from(cluster_id) << 64 | u128::from(first_8(&Sha256::digest(origin))),
+        cluster_uuid: 0,
+        incarnation: incarnation()?,
+        initial_members: Vec::new(),
+        started: false,
+    })
 }
 
 fn unusable(options: &MemberOptions, why: String) -> StartError {

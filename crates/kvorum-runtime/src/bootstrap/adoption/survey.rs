@@ -17,6 +17,8 @@ use crate::peers::dial::Calls;
 pub(super) struct Round {
     pub(super) peers: Vec<Evidence>,
     pub(super) meets_etcd: bool,
+    /// The address of a member that has finished the migration, and has a leader.
+    pub(super) serving: Option<String>,
     /// For each address without a member of this cluster: what is there.
     pub(super) absent: Vec<String>,
     /// The size of the records in the largest database.
@@ -88,6 +90,9 @@ impl Survey {
                     };
                     let mut peer = Evidence::new(message::decode(&adoption), &own.committed);
                     self.check_welcome(own, &peer, &answer)?;
+                    if adoption.is_founder && answer.has_leader {
+                        round.serving = Some(address.clone());
+                    }
                     // A member that replays its log may not know yet that this one has run in its cluster.
                     let is_undecided = own.standing.choice == Choice::None;
                     if own.is_unswapped && is_undecided && adoption.is_founder && !answer.has_leader {
