@@ -58,7 +58,7 @@ impl Part {
                     .is_some_and(|number| u64::from_str_radix(number, 16).is_ok());
                 is_segment || file.starts_with("spare-") || [VOTE, VOTE_SPARE].contains(&file)
             }
-            Part::Store => ["CURRENT", "g-", "damaged-", "placeholder"]
+            Part::Store => ["CURRENT", "g-", "damaged-", "placeholder", ".rename-trial"]
                 .iter()
                 .any(|own| file.starts_with(own)),
         }
