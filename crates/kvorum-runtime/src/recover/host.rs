@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
@@ -33,6 +33,7 @@ use crate::succession::{leftovers, switch};
 /// It is longer than the wait of a starting member, because a busy member must not pass for a lost one.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 const AUDIT_TIMEOUT: Duration = Duration::from_secs(1);
+const LOCK_PATIENCE: Duration = Duration::from_secs(2);
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
@@ -71,14 +72,12 @@ impl Host {
         let runtime = replica_runtime().map_err(|error| error.to_string())?;
         let calls = Listeners::calls_without_ports(&options)?;
         create_dir(&dir.join(RECOVERY)).map_err(unusable)?;
-        let _lock = RealDisk
-            .lock(&journal::path(&dir, LOCK))
-            .map_err(|error| match error {
-                LockError::Held { pid } => {
-                    format!("process {pid} is recovering this member already; wait for it")
-                }
-                LockError::Io(error) => unusable(error),
-            })?;
+        let _lock = lock(&dir).map_err(|error| match error {
+            LockError::Held { pid } => {
+                format!("process {pid} is recovering this member already; wait for it")
+            }
+            LockError::Io(error) => unusable(error),
+        })?;
         // Their space must count as free in the survey. `create_stage` reports a stage that stays.
         let _ = leftovers::remove_unproposed(&options);
         let visit = incarnation().map_err(|error| error.to_string())?;
@@ -246,6 +245,17 @@ impl Drop for Stage {
         if !self.is_handed_over {
             // The next command removes a stage that stays.
             let _ = std::fs::remove_dir_all(&self.dir);
+        }
+    }
+}
+
+/// Takes the lock of the command. The member holds it briefly while it removes the stage of an interrupted command.
+fn lock(data_dir: &Path) -> Result<RealLock, LockError> {
+    let began = Instant::now();
+    loop {
+        match RealDisk.lock(&journal::path(data_dir, LOCK)) {
+            Err(LockError::Held { .. }) if began.elapsed() < LOCK_PATIENCE => pause(began),
+            locked => return locked,
         }
     }
 }
