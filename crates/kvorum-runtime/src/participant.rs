@@ -119,7 +119,8 @@ impl Participant {
             self.wake.notify_one();
         }
         let mut report = self.report()?;
-        if question == Question::Inspect {
+        // A switch could move the target of the trial away.
+        if question == Question::Inspect && !report.standing.record.is_switching {
             report.inspection = Some(Inspection {
                 policy: report.data.replica().and_then(|_| self.policy()),
                 obstacle: trial::try_setting_aside(&self.options).err(),
