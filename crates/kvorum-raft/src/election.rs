@@ -225,6 +225,9 @@ impl Raft {
         self.clock.heard(from);
         self.patience.reset();
         self.turns_given = 0;
+        if !self.is_hindered() {
+            self.handover_time = 0;
+        }
         self.await_turn();
         true
     }

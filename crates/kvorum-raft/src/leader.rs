@@ -265,8 +265,8 @@ impl Raft {
         Ok(())
     }
 
-    /// LG6: whether an overloaded leader still accepts urgent commands. Other commands stop at one quota of uncommitted bytes
-    /// and one of unapplied bytes, so this adds a third.
+    /// LG6: whether an overloaded leader still accepts a batch with an urgent command. Other batches stop at one quota of
+    /// uncommitted bytes and one of unapplied bytes, so this adds a third.
     fn has_reserve(&self) -> bool {
         let done = self.applied.min(self.writes.persisted());
         let end = self.log.bytes_at(self.log.last().index);

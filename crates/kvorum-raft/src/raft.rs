@@ -80,7 +80,7 @@ pub struct Raft {
     pub(crate) is_damaged: bool,
     /// How often in a row it has let the others go first, because it cannot write (FL4).
     pub(crate) turns_given: u64,
-    /// The time that its last handover was expected to take, or 0.
+    /// The time that its last handover was expected to take. It is 0 once this member follows and can write.
     pub(crate) handover_time: Micros,
     /// Set once this term's leader has sent an announcement (EL14).
     pub(crate) succession: Option<Succession>,
