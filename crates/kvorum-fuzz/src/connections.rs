@@ -291,7 +291,7 @@ fn peer_message_examples() -> Vec<Vec<u8>> {
         .collect()
 }
 
-fn term_messages() -> [Vec<u8>; 5] {
+fn term_messages() -> [Vec<u8>; 6] {
     let id = ForwardId { boot: 5, number: 6 };
     let commands = vec![Bytes::from_static(b"one"), Bytes::from_static(b"two")];
     let bodies = [

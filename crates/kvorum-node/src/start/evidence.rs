@@ -160,7 +160,7 @@ pub struct Evidence {
     pub calling: Calling,
     /// What `--standby-of` leads to, once the member has asked.
     pub source: Option<Primary>,
-    /// Whether `kvorum cluster found --force` runs.
+    /// Whether `kvorum cluster bootstrap --force` runs.
     pub is_forced: bool,
     /// Whether peers that were started together with this member have had time to answer.
     pub is_grace_over: bool,
