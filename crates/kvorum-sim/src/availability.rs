@@ -119,6 +119,16 @@ pub(crate) fn unsettled(hosts: &Hosts) -> Option<&'static str> {
     (!nemesis::all_know_each_other(hosts, &configuration)).then_some("a member lacks the address of another")
 }
 
+/// No write waits for a learner, so the clients can write more than a learner's slow disk or link takes. It is then right that
+/// the learner gets no vote. With this lighter load, it must catch up.
+pub(crate) fn ease_load_for_slow_learners(env: &mut Env, hosts: &Hosts) {
+    let profile = &mut env.profile;
+    let is_slow = |id: &MemberId| profile.slowness.sync.of(*id) + profile.slowness.kibibyte.of(*id) > 0;
+    if nemesis::configuration(hosts).is_some_and(|found| found.learners.iter().any(is_slow)) {
+        profile.think = profile.think.max(2 * profile.slowness.round());
+    }
+}
+
 /// A minority that stays broken, and the answers that the other members still owe.
 #[derive(Debug)]
 pub(crate) struct Outage {

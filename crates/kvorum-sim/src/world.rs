@@ -623,6 +623,9 @@ impl World {
             let why = why.unwrap_or_else(|| format!("they agree, but {:?} does not end", self.phase));
             return self.fail_with_states(&format!("{} s after the last fault: {why}", allowed / 1_000_000));
         }
+        if matches!(self.phase, Phase::Settling) && self.env.now > self.healed_at + allowed / 2 {
+            availability::ease_load_for_slow_learners(&mut self.env, &self.hosts);
+        }
         match std::mem::replace(&mut self.phase, Phase::Done) {
             Phase::Settling if self.unsettled().is_none() => {
                 self.phase = Phase::Outage(Outage::begin(&mut self.env, &mut self.hosts));
