@@ -195,6 +195,9 @@ impl Outage {
             return Err(format!("the elections take {terms} terms beside {broken:?}"));
         }
         if env.now > self.began_at + env.profile.allow(PATIENCE) {
+            if self.is_paced_by_broken_disk(env, hosts) {
+                return Ok(true);
+            }
             return Err(format!(
                 "healthy members do not answer beside {broken:?}: {probes:?}"
             ));
@@ -208,6 +211,21 @@ impl Outage {
             })
         };
         Ok(probes.iter().all(|probe| is_cut_off(probe.member)))
+    }
+
+    /// Whether a partly connected leader has its quorum only with a slow or full disk. It cannot tell the members beyond
+    /// its cut links from dead ones, and without those, an election would only wait for the same disk. So it stays (EL12).
+    fn is_paced_by_broken_disk(&self, env: &Env, hosts: &Hosts) -> bool {
+        let Some((leader, configuration)) = nemesis::leader(hosts).zip(nemesis::configuration(hosts)) else {
+            return false;
+        };
+        let defect = |id| self.broken.get(&id);
+        let answers =
+            |id| !env.net.is_cut(leader, id) && !matches!(defect(id), Some(Defect::Down | Defect::Paused));
+        let writes = |id| answers(id) && !matches!(defect(id), Some(Defect::SlowDisk | Defect::FullDisk));
+        matches!(defect(leader), Some(Defect::SomeLinksCut))
+            && configuration.has_quorum(answers)
+            && !configuration.has_quorum(writes)
     }
 }
 
