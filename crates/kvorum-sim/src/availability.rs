@@ -119,13 +119,20 @@ pub(crate) fn unsettled(hosts: &Hosts) -> Option<&'static str> {
     (!nemesis::all_know_each_other(hosts, &configuration)).then_some("a member lacks the address of another")
 }
 
-/// No write waits for a learner, so the clients can write more than a learner's slow disk or link takes. It is then right that
-/// the learner gets no vote. With this lighter load, it must catch up.
-pub(crate) fn ease_load_for_slow_learners(env: &mut Env, hosts: &Hosts) {
-    let profile = &mut env.profile;
-    let is_slow = |id: &MemberId| profile.slowness.sync.of(*id) + profile.slowness.kibibyte.of(*id) > 0;
-    if nemesis::configuration(hosts).is_some_and(|found| found.learners.iter().any(is_slow)) {
-        profile.think = profile.think.max(2 * profile.slowness.round());
+/// No write waits for a member that the quorum does not need, so the clients can write more than its slow disk or link takes.
+/// It is then right that it answers late, or stays a learner. With this lighter load, it must catch up.
+pub(crate) fn ease_load_for_stragglers(env: &mut Env, hosts: &Hosts) {
+    let Some(leader) = nemesis::leader(hosts).and_then(|id| hosts[&id].process()) else {
+        return;
+    };
+    let status = leader.node().raft().status();
+    let slowness = env.profile.slowness;
+    let has_straggler = status.peers.iter().any(|peer| {
+        let is_slow = slowness.sync.of(peer.id) + slowness.kibibyte.of(peer.id) > 0;
+        is_slow && peer.active && peer.matched < status.commit
+    });
+    if has_straggler {
+        env.profile.think = env.profile.think.max(2 * slowness.round());
     }
 }
 
@@ -187,6 +194,9 @@ impl Outage {
         // An earlier answer would say nothing about the elections that the defects cause.
         if env.now < self.began_at + 4 * (env.profile.election_timeout + env.profile.slowness.round()) {
             return Ok(false);
+        }
+        if env.now > self.began_at + env.profile.allow(PATIENCE) / 2 {
+            ease_load_for_stragglers(env, hosts);
         }
         self.probes.retain_mut(|probe| !probe.poll(env, clients, history));
         let Outage { broken, probes, .. } = &*self;

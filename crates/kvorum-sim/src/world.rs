@@ -624,7 +624,7 @@ impl World {
             return self.fail_with_states(&format!("{} s after the last fault: {why}", allowed / 1_000_000));
         }
         if matches!(self.phase, Phase::Settling) && self.env.now > self.healed_at + allowed / 2 {
-            availability::ease_load_for_slow_learners(&mut self.env, &self.hosts);
+            availability::ease_load_for_stragglers(&mut self.env, &self.hosts);
         }
         match std::mem::replace(&mut self.phase, Phase::Done) {
             Phase::Settling if self.unsettled().is_none() => {
