@@ -141,6 +141,8 @@ async fn range(channel: Channel, request: etcd::RangeRequest) -> etcd::RangeResp
     for _ in 0..3 {
         match kv.range(request.clone()).await {
             Ok(response) => return response.into_inner(),
+            // If a part of the response has arrived, tonic hides the member's status.
+            Err(status) if status.message().contains("Unexpected EOF") => {}
             Err(status) => assert!(status.message().contains("did not read"), "{status}"),
         }
         println!("a read was ended as stalled");
