@@ -53,14 +53,13 @@ class BucketWithTls(Bucket):
 
 class Production(unittest.TestCase):
     def setUp(self):
+        # The members and the bucket write here until this process ends, so tools/manual/run removes it.
         self.work = work = Path(tempfile.mkdtemp())
-        self.addCleanup(shutil.rmtree, work)
         # The user kvorum may be unable to enter the checkout.
         work.chmod(0o755)
         shutil.copytree(SITE, work / "bin")
         (work / "bin/kvorum").touch()
         sh(f"mount --bind {shutil.which('kvorum')} {work}/bin/kvorum")
-        self.addCleanup(sh, f"umount {work}/bin/kvorum")
 
         (work / "hosts").write_text(f"127.0.0.1 localhost\n{WORKSTATION} {S3_HOST}\n")
         sh(f"mount --bind {work}/hosts /etc/hosts")
