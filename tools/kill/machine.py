@@ -12,7 +12,7 @@ import gateway
 from members import free_port
 from processes import Process
 from recoverable import as_toml
-from waiting import NotYet, Violation, eventually
+from waiting import NotYet, Overdue, Violation, eventually
 
 T = TypeVar("T")
 Data = dict[str, bytes]
@@ -23,6 +23,10 @@ TIMING = ["--election-timeout=200", "--heartbeat-interval=40"]
 
 class Killed(Exception):
     """The shim has killed the process."""
+
+
+class WrongData(Violation):
+    """A member has served other data than expected."""
 
 
 @dataclass(frozen=True)
@@ -48,6 +52,7 @@ class Machine:
         self.data_dir = self.disks / "data"
         self.log = scratch / "logs" / f"{name}.log"
         self.settings = scratch / f"{name}.toml"
+        # The environment of kvorum's processes.
         self.variables: dict[str, str] = {}
         self._image = scratch / f"{name}.image"
         self._process: Process | None = None
@@ -61,7 +66,7 @@ class Machine:
 
     def save_disks(self) -> None:
         self.kill()
-        subprocess.run(["cp", "-aT", "--sparse=always", self.disks, self._image], check=True)
+        copy(self.disks, self._image)
 
     def reset_disks(self) -> None:
         """Returns to the state of `save_disks`."""
@@ -69,7 +74,8 @@ class Machine:
         self.log.write_text("")
         # The mount points cannot be removed, but their content is.
         shutil.rmtree(self.disks, ignore_errors=True)
-        subprocess.run(["cp", "-aT", self._image, self.disks], check=True)
+        if any(self._image.iterdir()):
+            copy(self._image, self.disks)
 
     def mount_flags(self, **flags: str) -> list[str]:
         """Takes the name of a flag for each part, and returns the flags of the parts that have their own mount."""
@@ -128,6 +134,10 @@ class Machine:
             with self._process:
                 self._process.kill()
 
+    def is_killed_within(self, seconds: float) -> bool:
+        assert self._process
+        return self._process.ends_within(seconds) and self._process.returncode == -signal.SIGKILL
+
     def stop(self) -> None:
         assert self._process
         self._process.terminate()
@@ -159,7 +169,11 @@ class Machine:
                 raise Violation(f"{self.name} exits: {self._process.last_line()}")
             return attempt()
 
-        return eventually(expectation, while_running, pause_s=0.02)
+        try:
+            return eventually(expectation, while_running, pause_s=0.02)
+        except Overdue as overdue:
+            assert self._process
+            raise Overdue(f"{overdue}; its log ends with: {self._process.last_line()}") from None
 
     def call(self, method: str, request: gateway.Json) -> gateway.Json:
         return self.wait(f"{self.name} serves", lambda: gateway.call(self.client_port, method, request))
@@ -177,7 +191,7 @@ class Machine:
     def expect(self, data: Data) -> None:
         """The first answer counts: a member must not serve other data even for a moment."""
         if (served := self.read()) != data:
-            raise Violation(f"{self.name} serves wrong data: {served} instead of {data}")
+            raise WrongData(f"{self.name} serves wrong data: {served} instead of {data}")
 
     def expect_voters(self, count: int) -> None:
         def attempt() -> None:
@@ -186,6 +200,10 @@ class Machine:
                 raise NotYet(f"its members are {listed}")
 
         self.wait(f"the cluster has {count} voters", attempt)
+
+
+def copy(source: Path, target: Path) -> None:
+    subprocess.run(["cp", "-aT", "--sparse=always", source, target], check=True)
 
 
 def initial_cluster(machines: list[Machine], scheme: str = "") -> str:

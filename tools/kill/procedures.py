@@ -53,11 +53,13 @@ class Procedure:
     def start_after_command(self) -> None:
         self.victim.start(self.alone)
 
-    def check(self) -> None:
+    def expect_served(self) -> None:
         if self.is_command:
             self.start_after_command()
         self.victim.expect(self.served)
 
+    def check(self) -> None:
+        """Runs when the member serves."""
         # Remains of the procedure must not undo later writes at the next start.
         later = {"later": b"4"}
         self.victim.write(later)
@@ -74,7 +76,8 @@ class Procedure:
         names = re.findall(
             rf"{re.escape(str(data_dir))}/((?:set-aside|before-force)-[\w-]+)", self.victim.log.read_text()
         )
-        for journal in data_dir.glob("**/recovery/journal"):
+        journal = data_dir / "recovery/journal"
+        if journal.exists():
             kept = json.loads(journal.read_text().partition("\n")[2])["kept"]
             if kept and not (data_dir / kept["aside"] / "identity").exists():
                 raise Violation(f"the journal names {kept['aside']}, which has no data")
@@ -129,7 +132,8 @@ class Discard(Procedure):
 
     def prepare(self) -> None:
         def has_store() -> None:
-            if not any(self.victim.disks.glob("**/store/CURRENT")):
+            parents = (".", "data", "data/member/kvorum")
+            if not any((self.victim.disks / parent / "store/CURRENT").exists() for parent in parents):
                 raise NotYet("it has none")
 
         self.victim.start(self.pair)
@@ -247,7 +251,7 @@ class RecoverHost(Procedure):
         if self.victim.read() == LATEST:
             host = self.host()
             command = [str(host.program), "recover", f"--config={host.settings}", f"--from={self.snapshot}", "-y"]
-            self.command = Process(command, {}, host.log.with_name("commands.log"))
+            self.command = Process(command, self.peer.variables, host.log.with_name("commands.log"))
             self.victim.wait("the command ends", self.collect_command)
         self.victim.expect(SAVED)
         self.peer.expect(SAVED)

@@ -1,5 +1,5 @@
 // Loaded with LD_PRELOAD. It appends each change and each sync below $KILL_ROOT to the file $KILL_TRACE, and kills the
-// process after change number $KILL_AFTER. operations.py reads the trace.
+// process when $KILL_AFTER lines have matched the regular expression $KILL_AT. operations.py reads the trace.
 //
 // A sync is no point for a kill, because the next process would see the same files. Of consecutive writes to one file, only
 // the first one is. The count is in the file $KILL_COUNT, so that it goes on when a member restarts itself.
@@ -8,6 +8,7 @@
 #include <fcntl.h>
 #include <limits.h>
 #include <pthread.h>
+#include <regex.h>
 #include <signal.h>
 #include <stdarg.h>
 #include <stdbool.h>
@@ -21,8 +22,9 @@
 
 static const char *root;
 static int trace;
+static regex_t kill_at;
 static long kill_after;
-static _Atomic long *changes;
+static _Atomic long *matches;
 
 // Held during each watched operation, so that the trace has the true order, and no change follows the kill.
 static pthread_mutex_t order = PTHREAD_MUTEX_INITIALIZER;
@@ -65,13 +67,19 @@ static void begin(struct operation *it, int file, const char *path) {
     if (it->is_watched) pthread_mutex_lock(&order);
 }
 
+static const char *relative(const char *path) {
+    const char *rest = path + strlen(root);
+    return *rest ? rest + 1 : ".";
+}
+
 static void record(const struct operation *it, const char *kind) {
     char line[sizeof previous_line];
-    int length = snprintf(line, sizeof line, "%d\t%s\t%s\t%s\n", gettid(), kind, it->path, it->source);
+    const char *source = *it->source ? relative(it->source) : "";
+    int length = snprintf(line, sizeof line, "%d\t%s\t%s\t%s\n", gettid(), kind, relative(it->path), source);
     if (strcmp(kind, "write") == 0 && strcmp(line, previous_line) == 0) return;
     strcpy(previous_line, line);
     if (syscall(SYS_write, trace, line, length) != length) abort();
-    if (strcmp(kind, "sync") != 0 && ++*changes == kill_after) raise(SIGKILL);
+    if (*matches < kill_after && regexec(&kill_at, line, 0, NULL, 0) == 0 && ++*matches == kill_after) raise(SIGKILL);
 }
 
 static long end(const struct operation *it, const char *kind, long result) {
@@ -167,8 +175,9 @@ int rename(const char *from, const char *to) {
 __attribute__((constructor)) static void load(void) {
     trace = open64(getenv("KILL_TRACE"), O_WRONLY | O_APPEND | O_CLOEXEC);
     int count = open64(getenv("KILL_COUNT"), O_RDWR | O_CLOEXEC);
-    changes = mmap(NULL, sizeof *changes, PROT_READ | PROT_WRITE, MAP_SHARED, count, 0);
-    if (trace < 0 || changes == MAP_FAILED) abort();
+    matches = mmap(NULL, sizeof *matches, PROT_READ | PROT_WRITE, MAP_SHARED, count, 0);
+    if (trace < 0 || matches == MAP_FAILED) abort();
+    if (regcomp(&kill_at, getenv("KILL_AT"), REG_EXTENDED | REG_NOSUB) != 0) abort();
     close(count);
     kill_after = atol(getenv("KILL_AFTER"));
     root = getenv("KILL_ROOT");
