@@ -467,14 +467,18 @@ impl Node {
             return;
         }
         let learners = &self.raft.latest_configuration().learners;
-        let ready = learners.iter().copied().find(|id| {
+        let is_candidate = |id: &MemberId| {
             let record = self.cluster.members.get(id);
             record.is_some_and(|record| record.promote_when_ready && record.incarnation != 0)
                 && self.is_connected(*id)
                 && !self.is_leaving(*id)
-        });
-        if let Some(id) = ready {
-            self.change_by_itself(context, MemberChange::Promote(id), None);
+        };
+        let candidates: Vec<_> = learners.iter().copied().filter(is_candidate).collect();
+        // A learner that lags must not hold up the others.
+        for id in candidates {
+            if !self.is_changing() {
+                self.change_by_itself(context, MemberChange::Promote(id), None);
+            }
         }
     }
 

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use kvorum_model::{Command, LogEntry, Origin};
+use kvorum_model::{Command, LogEntry, MemberRecord, Origin};
 use kvorum_mvcc::{ClusterState, MemStore};
 use kvorum_node::{
     AdminRequest, ApplyDriver, Effect, Input, LeaseAsk, LeaseCall, Node, PeerMessage, Proposal, ReadFailure,
@@ -47,7 +47,7 @@ impl Member {
 }
 
 pub struct Cluster {
-    pub members: [Member; 3],
+    pub members: Vec<Member>,
     pub now: Micros,
     next_id: u64,
     /// Successful answers to reads, lease calls and administrators.
@@ -80,7 +80,7 @@ impl Cluster {
     /// A cluster before its first election.
     pub fn starting(latency: Micros) -> Cluster {
         Cluster {
-            members: [1, 2, 3].map(Member::new),
+            members: [1, 2, 3].map(Member::new).into(),
             now: 0,
             next_id: 0,
             answers: 0,
@@ -241,6 +241,19 @@ impl Cluster {
         });
         let input = Input::Leases(calls.collect());
         self.step(at, input);
+    }
+
+    /// Adds a learner that is to become a voter.
+    pub fn join(&mut self) {
+        let id = self.members.len() as u64 + 1;
+        self.members.push(Member::new(id));
+        self.administer(AdminRequest::AddLearner(MemberRecord {
+            id,
+            name: format!("n{id}"),
+            incarnation: id.into(),
+            promote_when_ready: true,
+            ..MemberRecord::default()
+        }));
     }
 
     pub fn administer(&mut self, request: AdminRequest) {

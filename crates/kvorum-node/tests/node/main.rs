@@ -13,6 +13,7 @@ mod join_tokens;
 mod leases;
 mod overload;
 mod pacing;
+mod promotion;
 mod removal;
 mod slow_disks;
 mod slow_links;
