@@ -733,32 +733,30 @@ mod tests {
     /// must not stop at its next start.
     #[test]
     fn another_cluster_at_the_old_address_of_a_peer_ends_nobody() {
-        let configuration = Configuration::of_voters([1, 2]);
-        let other = Some((Responder::Member(2), Verdict::OtherCluster(8)));
+        let configuration = Configuration::of_voters([1, 2, 3]);
+        let other = |peer| Some((Responder::Member(peer), Verdict::OtherCluster(8)));
         let mut links = links();
+        links.hear(3, "d:1", other(3));
         links.book.announce(2, vec!["c:1".to_owned()]);
-        let mut hear = |second: Micros, address: &str, heard, configuration| {
+        let mut hear = |second: Micros, address: &str, heard| {
             let failure = Failure {
                 address: address.to_owned(),
                 why: "why".to_owned(),
                 is_refusal: true,
             };
             links.failed(second * 1_000_000, 2, failure, heard);
-            links.conclusion(second * 1_000_000, configuration)
+            links.conclusion(second * 1_000_000, &configuration)
         };
-        assert_eq!(hear(0, "b:1", other.clone(), &configuration), None);
-        assert_eq!(hear(1, "c:1", None, &configuration), None);
-        assert_eq!(
-            hear(9, "b:1", other.clone(), &configuration),
-            None,
-            "it may be down"
-        );
-        let strange = Some(Conclusion::OtherCluster(8));
-        let alone = Configuration::of_voters([2]);
-        assert_eq!(hear(9, "c:1", other.clone(), &alone), strange);
+        assert_eq!(hear(0, "b:1", other(2)), None);
+        assert_eq!(hear(1, "c:1", None), None);
+        assert_eq!(hear(9, "b:1", other(2)), None, "it may be down");
+        assert_eq!(hear(9, "c:1", other(2)), Some(Conclusion::OtherCluster(8)));
+
         let mut links = self::links();
-        links.hear(2, "b:1", other);
-        assert_eq!(links.conclusion(9, &alone), None, "2 may have moved, and call");
+        links.hear(2, "b:1", other(2));
+        links.hear(3, "d:1", other(3));
+        let conclusion = links.conclusion(9, &configuration);
+        assert_eq!(conclusion, None, "they may have moved, and call");
     }
 
     #[test]

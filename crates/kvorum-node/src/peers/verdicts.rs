@@ -111,7 +111,8 @@ impl Verdicts {
             let is_of_it =
                 |verdict| matches!(verdict, Verdict::OtherCluster(theirs) if theirs == *uuid || theirs == 0);
             let members = self.voters(configuration, is_of_it);
-            configuration.has_quorum(|id| members.contains(&id))
+            // A sole voter is a quorum, but it may have moved and left its one address to a stranger.
+            members.len() > 1 && configuration.has_quorum(|id| members.contains(&id))
         };
         clusters
             .into_iter()
@@ -168,6 +169,12 @@ mod tests {
             }
             assert_eq!(ends_after(&voters(1), verdict), None, "a cluster of two");
         }
+    }
+
+    #[test]
+    fn a_stranger_at_the_address_of_a_sole_voter_ends_no_learner() {
+        let configuration = Configuration::of_voters([1]);
+        assert_eq!(ends_after(&configuration, Verdict::OtherCluster(8)), None);
     }
 
     #[test]
