@@ -8,6 +8,8 @@ use kvorum_options::etcd::Endpoint;
 use kvorum_options::{Address, MemberOptions};
 use kvorum_tls::{PeerOptions, PeerTls, ServerOptions};
 
+use crate::directory::is_initialized;
+
 /// The TLS options of the client ports.
 pub(super) fn of_clients(options: &MemberOptions) -> ServerOptions {
     if !options.tls.auto || options.tls.cert_file.is_some() {
@@ -71,8 +73,9 @@ fn stored(
     dir: &Path,
     addresses: impl Iterator<Item = Address>,
 ) -> Option<ServerOptions> {
-    // The data directory of an etcd is refused later, and must stay unchanged.
-    if options.etcd.identity.is_none() || options.data_dir.join("member/snap").exists() {
+    // The data directory of an etcd may be refused later, and must stay unchanged until then.
+    let is_of_etcd = options.data_dir.join("member/snap").exists() && !is_initialized(&options.data_dir);
+    if options.etcd.identity.is_none() || is_of_etcd {
         return None;
     }
     let addresses = addresses.filter(|address| !address.is_unspecified() && address.host.is_ascii());

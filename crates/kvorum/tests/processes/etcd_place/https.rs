@@ -69,6 +69,8 @@ async fn one_port_serves_both_schemes_with_a_certificate_that_outlives_a_restart
     }
     let trusted = dir.path().join("trusted.pem");
     std::fs::copy(fixtures.join("client/cert.pem"), &trusted).unwrap();
+    // A mistaken start of etcd leaves this folder.
+    std::fs::create_dir(member.data_dir.join("member/snap")).unwrap();
     restart(member, dir.path(), &start).await;
     let got = run(&[
         "get",
