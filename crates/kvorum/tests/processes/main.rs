@@ -60,6 +60,9 @@ mod program;
 mod quota;
 mod recover;
 mod recovery;
+#[path = "../etcd/reference.rs"]
+#[allow(dead_code, reason = "shared with the comparison with etcd")]
+mod reference;
 mod released;
 mod removal;
 mod replaced;
