@@ -29,6 +29,7 @@ pub(crate) mod log_disk;
 pub(crate) mod log_files;
 pub(crate) mod loss;
 pub(crate) mod member_folder;
+mod misplaced;
 pub(crate) mod moves;
 pub(crate) mod notes;
 pub(crate) mod ownership;
@@ -57,6 +58,7 @@ use self::damaged_store::describe;
 pub(crate) use self::error::ChangeError;
 use self::identity::{Identity, IdentityError};
 use self::log_disk::LogDisk;
+use self::misplaced::Misplaced;
 use self::placement::refuse_strange_content;
 use self::places::{Layout, Part, Places};
 use self::space::Need;
@@ -357,7 +359,7 @@ pub(crate) fn refuse_any_content(options: &MemberOptions) -> Result<(), StartErr
         .chain(&options.log_dir)
         .chain(&options.store_dir);
     used.try_for_each(|dir| refuse_strange_content(options, dir))
-        .map_err(|why| StartError::directory(options, why))?;
+        .map_err(|why| refusal(&places, why))?;
 
     // Data that is set aside explains the fence, and keeps a member that may wait from bootstrapping.
     let is_explained = options.may_wait() && !aside::list(&places.data).is_empty();
@@ -368,6 +370,19 @@ pub(crate) fn refuse_any_content(options: &MemberOptions) -> Result<(), StartErr
         ));
     }
     Ok(())
+}
+
+/// A database beside nothing but a fence is the empty one that a mistaken start of etcd has left. No migration could take it over.
+fn refusal(places: &Places, why: Misplaced) -> StartError {
+    let is_marker =
+        fence::is_only_fence(&places.default_etcd_wal()) && !kvorum_etcd::has_log(&places.etcd_wal());
+    match why {
+        Misplaced::DataOfEtcd { .. } if is_marker => StartError::Directory {
+            dir: places.data.clone(),
+            why: member_folder::marker_advice(&places.data),
+        },
+        why => why.at_start(&places.data),
+    }
 }
 
 /// Creates the data directory if it is missing, checks its owner, and [claims](Claim::take) it.
@@ -381,7 +396,7 @@ pub(crate) fn prepare(options: &MemberOptions) -> Result<Claim, StartError> {
     // Reject a directory with another program's files before changing its mode or creating the lock file.
     let is_known = places.entry(LOCK).exists() || places.has_identity();
     if !is_known && places.layout == Layout::Top && std::fs::read_dir(&path).is_ok() {
-        refuse_strange_content(options, &path).map_err(directory_error)?;
+        refuse_strange_content(options, &path).map_err(|why| refusal(&places, why))?;
     }
     moves::create_dir(&path).map_err(|error| match error.kind() {
         std::io::ErrorKind::PermissionDenied => directory_error(

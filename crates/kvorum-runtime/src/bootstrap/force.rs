@@ -17,7 +17,10 @@ use kvorum_wal::{Disk, RealDisk};
 
 use crate::bootstrap::context::StartContext;
 use crate::bootstrap::peer_port::Found;
+use crate::bootstrap::waiting::volume::Volume;
 use crate::bootstrap::{adoption, site_advice};
+use crate::directory::contents::Contents;
+use crate::directory::member_folder::vanished_advice;
 use crate::directory::moves::{copy, create_dir};
 use crate::directory::notes::{DUPLICATE, FORCE_USED, YIELDED};
 use crate::directory::recovery::apply_log;
@@ -70,7 +73,7 @@ pub(crate) fn run(options: &MemberOptions, context: &mut StartContext<'_>) -> Re
     } else if used.exists() {
         tracing::warn!("--force-new-cluster has no effect, because it was set at an earlier start; {again}");
         return Ok(());
-    } else if is_initialized(&options.data_dir)
+    } else if has_data_to_force(options)?
         && let Some(why) = force(options, context)?
     {
         tracing::error!("--force-new-cluster is refused, and this member starts as usual: {why}; {again}");
@@ -78,6 +81,15 @@ pub(crate) fn run(options: &MemberOptions, context: &mut StartContext<'_>) -> Re
     let marked = create_dir(&options.data_dir);
     let marked = marked.and_then(|()| FORCE_USED.write_text(&options.data_dir, ""));
     Ok(marked.map_err(|error| unusable(format!("cannot write {}: {error}", FORCE_USED.0)))?)
+}
+
+/// Fails for a directory that the start would refuse, so that the flag neither changes it nor is used up.
+fn has_data_to_force(options: &MemberOptions) -> Result<bool, StartError> {
+    // A migration checks its own files.
+    if !Contents::read(options)?.is_of_etcd && Volume::open(options)?.has_lost_fence() {
+        return Err(StartError::directory(options, vanished_advice(options)));
+    }
+    Ok(is_initialized(&options.data_dir))
 }
 
 /// Appends the entry that removes all other members. Returns why it did not, unless there are none.

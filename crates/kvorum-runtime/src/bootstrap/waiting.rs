@@ -159,7 +159,7 @@ impl<'a, 'c> Waiting<'a, 'c> {
     ) -> Result<bool, StartError> {
         if self.evidence.wish == Wish::Found && !Places::of(options).has_identity() {
             // Opening would create the directory, which must not appear inside that of another member.
-            refuse_nested_cluster(&options.data_dir).map_err(|why| StartError::directory(options, why))?;
+            refuse_nested_cluster(&options.data_dir).map_err(|why| why.at_start(&options.data_dir))?;
         }
         let mut volume = Volume::open(options)?;
         volume.damage = damage;

@@ -64,13 +64,13 @@ pub(crate) fn remove(wal: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Fences the directory of a member with etcd's flags, against an etcd with or without `--wal-dir`. A failure is only logged,
-/// because a member must start on a full disk, too.
+/// Fences the directory of a member that has etcd's flags or a root below `member`, against an etcd with or without `--wal-dir`.
+/// A failure is only logged, because a member must start on a full disk, too.
 pub(crate) fn fence(options: &MemberOptions) {
-    if options.etcd.identity.is_none() {
+    let places = Places::of(options);
+    if options.etcd.identity.is_none() && places.layout == Layout::Top {
         return;
     }
-    let places = Places::of(options);
     let usual = places.default_etcd_wal();
     for wal in places.log.iter().chain([&usual]) {
         if let Err(error) = store(wal, &[]) {
@@ -80,7 +80,7 @@ pub(crate) fn fence(options: &MemberOptions) {
             );
         }
     }
-    if places.layout == Layout::Top && path(&usual).exists() && !FENCED.path(&places.data).exists() {
+    if path(&usual).exists() && !FENCED.path(&places.data).exists() {
         // The next start tries again.
         let _ = FENCED.write_text(&places.data, "");
     }

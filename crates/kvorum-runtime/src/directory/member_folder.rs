@@ -21,7 +21,7 @@ use super::table::{self, MEMBER};
 /// The feature levels of versions 0.4 to 0.6. With etcd's flags, they create `member`, but leave no note of that.
 const UNNOTED_LEVELS: RangeInclusive<u32> = 7..=9;
 
-/// Whether `member` has vanished from beside a root at the top.
+/// Whether `member/wal` has vanished, which would have reset a member of etcd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Vanished {
     No,
@@ -32,12 +32,12 @@ pub(crate) enum Vanished {
 
 pub(super) fn has_vanished(options: &MemberOptions, identity: &Identity) -> Vanished {
     let places = Places::of(options);
-    let needs_fence = options.etcd.identity.is_some() && identity.started && places.layout == Layout::Top;
+    let needs_fence = options.etcd.identity.is_some() && identity.started;
     if !needs_fence || places.default_etcd_wal().exists() {
         Vanished::No
     } else if FENCED.path(&places.data).exists() {
         Vanished::Yes
-    } else if began_with_etcds_flags(identity) && !is_kept(&places.data) {
+    } else if places.layout == Layout::Top && began_with_etcds_flags(identity) && !is_kept(&places.data) {
         Vanished::IfFenced
     } else {
         Vanished::No
@@ -68,8 +68,12 @@ pub(crate) fn had_unnoted_fence(identity: &Identity, stored: &NodeStatus) -> boo
 
 pub(crate) fn vanished_advice(options: &MemberOptions) -> String {
     let places = Places::of(options);
+    let folder = match places.layout {
+        Layout::Top => MEMBER,
+        Layout::BelowMember => "member/wal",
+    };
     format!(
-        "its folder `member` is gone, but this member keeps its data beside that folder, so it was not reset; to keep the data, run \
+        "its folder `{folder}` is gone, but this member keeps its data beside that folder, so it was not reset; to keep the data, run \
          `mkdir -p {}`; to reset the member, run {}",
         quoted(&places.default_etcd_wal()),
         command_to_set_aside(&places)
@@ -105,7 +109,7 @@ pub(crate) fn refuse_two_roots(data_dir: &Path) -> Result<(), TwoRoots> {
     )))
 }
 
-/// The command, in backquotes, that sets the data of a root at the top aside.
+/// The command, in backquotes, that sets the data of a root aside.
 fn command_to_set_aside(places: &Places) -> String {
     let aside = quoted(&aside::unused(&places.data, table::SET_ASIDE));
     let data: Vec<String> = table::data()

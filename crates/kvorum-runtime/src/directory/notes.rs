@@ -35,7 +35,7 @@ pub(crate) const REJOINED: Note = Note(".rejoined-after-damage");
 pub(crate) const DUPLICATE: Note = Note(".duplicate");
 /// While this empty file exists, `--force-new-cluster` has no effect. A start without the flag removes it.
 pub(crate) const FORCE_USED: Note = Note(".force-new-cluster-used");
-/// An empty file in a root at the top, beside which `member` was created as a [fence](super::fence).
+/// An empty file that says that `member/wal` was created for the [fence](super::fence).
 pub(super) const FENCED: Note = Note(".fenced");
 /// Only version 0.3 writes this. Beside an identity that has not started, log and store are those of an earlier identity.
 pub(super) const OBSOLETE: Note = Note(".obsolete");

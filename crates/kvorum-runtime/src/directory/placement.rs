@@ -12,6 +12,7 @@ use kvorum_wal::{RealDisk, Wal};
 
 use super::advice::{Loss, way_back};
 use super::aside::{self, is_aside};
+use super::misplaced::Misplaced;
 use super::moves::{entries, is_left_out};
 use super::places::{Part, Places};
 pub(crate) use super::table::RECOVERY;
@@ -85,23 +86,18 @@ fn had_member(dir: &Path) -> bool {
 }
 
 /// Refuses to start a new cluster inside a member's directory, or directly above one.
-pub(crate) fn refuse_nested_cluster(dir: &Path) -> Result<(), String> {
+pub(crate) fn refuse_nested_cluster(dir: &Path) -> Result<(), Misplaced> {
     let absolute = std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned());
     let existing = absolute.ancestors().find_map(|dir| dir.canonicalize().ok());
     // A directory such as `/tmp` belongs to no member, whatever was started in it.
     let above = existing.iter().flat_map(|existing| existing.ancestors());
     let around = above.take_while(|dir| !is_shared(dir)).find(|dir| is_member(dir));
     let below = member_below(dir).filter(|_| !had_member(dir));
-    let (place, member) = match (around, below) {
-        (Some(around), _) => ("is inside", around.to_owned()),
-        (None, Some(below)) => ("holds", below),
-        (None, None) => return Ok(()),
-    };
-    Err(format!(
-        "it {place} {}, the data directory of a member, so a new and empty cluster is not started here; set --data-dir \
-         to that directory to run the member, or to another place for a new cluster",
-        member.display()
-    ))
+    match (around, below) {
+        (Some(around), _) => Err(Misplaced::InsideMember(around.to_owned())),
+        (None, Some(below)) => Err(Misplaced::AboveMember(below)),
+        (None, None) => Ok(()),
+    }
 }
 
 /// The directory that a restore fills.
@@ -117,7 +113,7 @@ pub(crate) fn restoring_beside(dir: &Path) -> PathBuf {
 }
 
 /// Refuses to start an empty cluster where the operator expects restored keys and users.
-pub(crate) fn refuse_unfinished_restore(dir: &Path) -> Result<(), String> {
+pub(crate) fn refuse_unfinished_restore(dir: &Path) -> Result<(), Misplaced> {
     let inside = restoring_inside(dir);
     let beside = restoring_beside(dir);
     let cure = if inside.exists() {
@@ -133,9 +129,7 @@ pub(crate) fn refuse_unfinished_restore(dir: &Path) -> Result<(), String> {
     } else {
         return Ok(());
     };
-    Err(format!(
-        "a restore into it has not finished, so a new and empty cluster is not started here; {cure}"
-    ))
+    Err(Misplaced::UnfinishedRestore { cure })
 }
 
 /// Chooses between `options.data_dir` and its subdirectory `former`, in which an earlier installation kept the data.
@@ -191,12 +185,12 @@ pub(crate) fn is_used_by_others(options: &MemberOptions) -> bool {
 
 /// Rejects a directory that already contains data, because a new member needs an empty one. With etcd's flags, files of
 /// other programs are accepted, as in etcd: start scripts keep their state there.
-pub(crate) fn refuse_strange_content(options: &MemberOptions, dir: &Path) -> Result<(), String> {
+pub(crate) fn refuse_strange_content(options: &MemberOptions, dir: &Path) -> Result<(), Misplaced> {
     if !dir.exists() {
         return Ok(());
     }
     let entries = other_entries(options, dir);
-    let entries = entries.map_err(|error| format!("{} cannot be read: {error}", dir.display()))?;
+    let entries = entries.map_err(|error| Misplaced::Unreadable(dir.to_owned(), error))?;
     let place = match dir == options.data_dir {
         true => "it".to_owned(),
         false => dir.display().to_string(),
@@ -204,43 +198,45 @@ pub(crate) fn refuse_strange_content(options: &MemberOptions, dir: &Path) -> Res
     let had_member = had_member(&options.data_dir);
     for entry in entries {
         let name = entry.file_name().unwrap_or_default().display();
+        let found = format!("{place} holds `{name}`");
         // With --log-dir or --store-dir, the data directory alone may be missing.
         let is_part = dir != options.data_dir
             && (dir.join("CURRENT").is_file() || Wal::exists(&RealDisk, dir).unwrap_or(false));
         if is_part || table::data().any(|own| entry.ends_with(own)) {
-            return Err(format!(
-                "{place} holds `{name}`, but the file `identity` is missing from {}, so the owner of the data is unknown; \
-                 mount its disk, restore that file, or {}",
-                Places::of(options).root().display(),
-                way_back(options, Loss::Identity)
-            ));
+            let mut cure = way_back(options, Loss::Identity);
+            if is_part {
+                cure += &format!("; to start without this data, also move the files in {place} elsewhere");
+            }
+            let root = Places::of(options).root();
+            return Err(Misplaced::NoIdentity { found, root, cure });
+        }
+        // A migration or a mistaken start of etcd may have left a database, which must not stop a recovery halfway. Such a member
+        // does not bootstrap beside the data that it has set aside.
+        if had_member
+            && options.may_wait()
+            && entry.ends_with(MEMBER)
+            && !kvorum_etcd::has_log(&entry.join("wal"))
+        {
+            continue;
         }
         let is_of_etcd = match entry.is_dir() {
             true => entry.ends_with("member") || entry.ends_with("proxy"),
             false => entry.extension().is_some_and(|extension| extension == "wal"),
         };
         if is_of_etcd {
-            return Err(format!(
-                "{place} holds `{name}`: the data of an etcd; to take it over, start with `kvorum etcd` and etcd's flags, \
-                 including --wal-dir if it had one; to copy it, use `kvorum restore`"
-            ));
+            return Err(Misplaced::DataOfEtcd { found });
         }
         // The other checks only guard against a wrong --data-dir.
         if had_member || (options.etcd.identity.is_some() && is_kept(&entry)) {
             continue;
         }
         if is_member(&entry) {
-            return Err(format!(
-                "{place} holds `{name}`, the data directory of a member; set --data-dir to that directory to run the \
-                 member, or choose an empty --data-dir"
-            ));
+            return Err(Misplaced::OtherMember { found });
         }
         // A directory that this user may not list could be a member's.
         let is_opaque = entry.is_dir() && std::fs::read_dir(&entry).is_err();
         if options.etcd.identity.is_none() || is_opaque {
-            return Err(format!(
-                "{place} holds `{name}`, which is not kvorum data; choose an empty --data-dir"
-            ));
+            return Err(Misplaced::OtherFiles { found });
         }
     }
     Ok(())
@@ -315,7 +311,9 @@ mod tests {
     #[test]
     fn store_without_its_data_directory_is_not_called_foreign() {
         let (dir, options) = directory(&["apart/CURRENT", "apart/g-1/MANIFEST"]);
-        let refused = refuse_strange_content(&options, &dir.path().join("apart")).unwrap_err();
+        let refused = refuse_strange_content(&options, &dir.path().join("apart"))
+            .unwrap_err()
+            .to_string();
         assert!(refused.contains("mount its disk"), "{refused}");
     }
 
@@ -331,9 +329,11 @@ mod tests {
         ];
         let (dir, options) = directory(&hidden);
         let _socket = std::os::unix::net::UnixListener::bind(dir.path().join("a.sock")).unwrap();
-        assert_eq!(refuse_strange_content(&options, dir.path()), Ok(()));
+        refuse_strange_content(&options, dir.path()).unwrap();
         std::fs::write(dir.path().join("notes.txt"), "x").unwrap();
-        let refused = refuse_strange_content(&options, dir.path()).unwrap_err();
+        let refused = refuse_strange_content(&options, dir.path())
+            .unwrap_err()
+            .to_string();
         assert!(refused.contains("notes.txt"), "{refused}");
     }
 
@@ -349,12 +349,16 @@ mod tests {
         for leftover in [
             "before-force-7/identity",
             "etcd-backup/member/snap/db",
+            "member/snap/db",
             "notes.txt",
         ] {
             assert!(!accepts(&[leftover]), "{leftover}");
             assert!(accepts(&[leftover, aside]), "{leftover}");
         }
-        for data in ["store/CURRENT", "member/snap/db"] {
+        for data in [
+            "store/CURRENT",
+            "member/wal/0000000000000000-0000000000000000.wal",
+        ] {
             assert!(!accepts(&[data, aside]), "{data}");
         }
     }
@@ -365,9 +369,10 @@ mod tests {
             let (dir, mut options) = directory(&[&["new_member_envs", "scripts/state"], names].concat());
             options.etcd.identity = Some(Default::default());
             assert!(is_used_by_others(&options));
-            refuse_strange_content(&options, dir.path())
+            refuse_strange_content(&options, dir.path()).map_err(|why| why.to_string())
         };
         assert_eq!(check(&[]), Ok(()));
+        assert!(check(&["member/snap/db", "set-aside-swap-1/identity"]).is_err());
         for (name, expected) in [
             ("member/snap/db", "the data of an etcd"),
             ("0-0.wal", "the data of an etcd"),
@@ -383,7 +388,7 @@ mod tests {
         let (dir, _) = directory(&["a/b/identity", "a/c/"]);
         std::os::unix::fs::symlink("a/b", dir.path().join("link")).unwrap();
         std::fs::write(dir.path().join("a/c/identity"), "the private key of somebody").unwrap();
-        let check = |path: &str| refuse_nested_cluster(&dir.path().join(path));
+        let check = |path: &str| refuse_nested_cluster(&dir.path().join(path)).map_err(|why| why.to_string());
         for inside in ["a/b/data", "a/b/x/y", "link/data"] {
             assert!(check(inside).unwrap_err().contains("is inside"), "{inside}");
         }

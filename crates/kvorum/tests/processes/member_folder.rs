@@ -57,6 +57,16 @@ impl Machine {
         shell(self.0.dir.path(), script).await;
     }
 
+    /// Expects a refusal that changes no file but the lock.
+    async fn refuses_force(&self, why: &str) {
+        self.shell("touch before").await;
+        let mut forced = self.command();
+        forced.arg("--force-new-cluster");
+        Ran::of(forced).await.failed(1, &[why]);
+        self.shell(r#"test -z "$(find data -type f -newer before ! -name lock)""#)
+            .await;
+    }
+
     /// Expects a refusal, and runs the command that follows `way` in it.
     pub async fn follow(&self, way: &str) {
         let refused = Ran::of(self.command()).await;
@@ -102,6 +112,7 @@ async fn old_root_without_its_member_folder_is_refused_with_both_ways_on() {
     machine.shell(TO_OLD_ROOT).await;
     machine.serves(1).await;
     machine.shell("rm -r data/member").await;
+    machine.refuses_force("was not reset").await;
     machine.follow("to keep the data").await;
     machine.serves(2).await;
 
@@ -116,6 +127,11 @@ async fn marker_without_data_and_two_identities_are_refused() {
     machine.serves(0).await;
     machine.serves(1).await;
     machine.shell("mv data/member/kvorum first").await;
+    machine.refuses_force("holds only the marker").await;
+    // A mistaken start of etcd leaves an empty database.
+    machine
+        .shell("mkdir data/member/snap; touch data/member/snap/db")
+        .await;
     machine.follow("to start without the data").await;
     machine.serves(0).await;
 
@@ -126,4 +142,15 @@ async fn marker_without_data_and_two_identities_are_refused() {
     machine.shell("mv data/set-aside-1 data/member/kvorum").await;
     machine.follow("to use the one in the folder").await;
     machine.serves(1).await;
+}
+
+#[tokio::test]
+async fn deletion_of_only_etcds_folders_is_refused_with_both_ways_on() {
+    let mut machine = Machine::new().await;
+    machine.serves(0).await;
+    for (way, keys) in [("to keep the data", 1), ("to reset the member", 0)] {
+        machine.shell("rm -rf data/member/snap data/member/wal").await;
+        machine.follow(way).await;
+        machine.serves(keys).await;
+    }
 }

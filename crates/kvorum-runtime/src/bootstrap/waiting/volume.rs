@@ -40,7 +40,7 @@ pub(in crate::bootstrap) struct Volume {
 
 impl Volume {
     /// Locks the directory. Refuses one that the member could not use, before the cluster replaces anybody for it.
-    pub(super) fn open(options: &MemberOptions) -> Result<Volume, StartError> {
+    pub(in crate::bootstrap) fn open(options: &MemberOptions) -> Result<Volume, StartError> {
         let claim = directory::prepare(options)?;
         let identity = Contents::read(options)?.identity;
         let mut volume = Volume {
@@ -121,16 +121,22 @@ impl Volume {
 
     /// Why the member must not run with its data, and what to do.
     pub(super) fn bar(&self) -> Option<String> {
-        let contents = self.contents()?;
-        let has_vanished = match contents.vanished {
-            Vanished::No => false,
-            Vanished::Yes => true,
-            Vanished::IfFenced => self.had_fence(self.identity.as_ref()?),
-        };
-        if has_vanished {
+        if self.has_lost_fence() {
             return Some(vanished_advice(&self.options));
         }
-        contents.bar.map(|bar| bar.to_string())
+        self.contents()?.bar.map(|bar| bar.to_string())
+    }
+
+    /// Whether somebody has deleted `member/wal`, and may believe that the member is reset.
+    pub(in crate::bootstrap) fn has_lost_fence(&self) -> bool {
+        match self.contents().map(|contents| contents.vanished) {
+            None | Some(Vanished::No) => false,
+            Some(Vanished::Yes) => true,
+            Some(Vanished::IfFenced) => self
+                .identity
+                .as_ref()
+                .is_some_and(|identity| self.had_fence(identity)),
+        }
     }
 
     /// Files that cannot be read count as fenced, because a start would create `member` again before it fails.
@@ -302,9 +308,9 @@ impl Volume {
     /// Makes the directory that of an initial member of a new cluster.
     pub(super) fn found(&mut self, incarnation: u128, feature_level: u32) -> Result<(), StartError> {
         let dir = &self.options.data_dir;
-        refuse_nested_cluster(dir).map_err(|why| self.unusable(why))?;
+        refuse_nested_cluster(dir).map_err(|why| why.at_start(dir))?;
         if !self.options.formation.has_initial_data() {
-            refuse_unfinished_restore(dir).map_err(|why| self.unusable(why))?;
+            refuse_unfinished_restore(dir).map_err(|why| why.at_start(dir))?;
             self.store(initial::identity(&self.options, incarnation), feature_level)?;
             if self.options.formation.discover.is_some() {
                 tracing::info!("bootstrapping a new, empty cluster");

@@ -67,6 +67,7 @@ async fn etcd_refuses_new_restored_and_older_directories() {
         assert_etcd_refuses(&cluster, &[]).await;
         // The next start creates the fence again.
         fs::remove_dir_all(data.join("member/wal")).unwrap();
+        fs::create_dir(data.join("member/wal")).unwrap();
     }
 }
 
