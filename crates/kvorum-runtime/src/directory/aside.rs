@@ -102,7 +102,8 @@ fn move_parts(places: &Places, aside: &Path) -> io::Result<()> {
     }
     places.move_state(aside)?;
     fence::lift(places)?;
-    choose_root(&places.with(Layout::Top))?;
+    // The emptied root stays, so that the next identity finds its place even after a crash.
+    choose_root(places)?;
     rename(&aside.join(moving(places.layout)), &aside.join(IDENTITY))
 }
 

@@ -25,8 +25,13 @@ impl Layout {
     const BELOW_MEMBER_LEVEL: u32 = 10;
 
     /// The layout of a member that joins a cluster at `feature_level`. During an upgrade, it must be able to roll back.
+    ///
+    /// A root that was emptied by [setting its data aside](super::aside) is used again. A recovery needs `kvorum serve`, but the
+    /// member may return to etcd's flags and runbooks afterwards.
     pub(crate) fn of_new_member(options: &MemberOptions, feature_level: u32) -> Layout {
-        if options.etcd.identity.is_some() && feature_level >= Layout::BELOW_MEMBER_LEVEL {
+        let belongs_below =
+            options.etcd.identity.is_some() || Places::of(options).layout == Layout::BelowMember;
+        if belongs_below && feature_level >= Layout::BELOW_MEMBER_LEVEL {
             Layout::BelowMember
         } else {
             Layout::Top

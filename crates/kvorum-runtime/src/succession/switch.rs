@@ -6,6 +6,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use kvorum_mvcc::FEATURE_LEVEL;
 use kvorum_options::MemberOptions;
 
 use super::journal::{self, Journal};
@@ -72,9 +73,10 @@ pub(crate) fn run(options: &MemberOptions, claim: &Claim, recovery: &Recovery) -
             place.display()
         );
     }
+    let layout = Layout::of_new_member(options, FEATURE_LEVEL);
     match find_stage(options, recovery.successor)? {
         Some(stage) => claim
-            .install(&stage, Layout::Top, recovery.origin.term)
+            .install(&stage, layout, recovery.origin.term)
             .map_err(io::Error::other)?,
         None => notes::clear(dir)?,
     }
