@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::archive::Head;
 use crate::lineage::Mark;
+use crate::membership::Membership;
 use crate::names::{Base, Piece};
 
 /// Damage causes at most one base in this time. A location that spoils all objects must not be sent base after base.
@@ -21,6 +22,10 @@ pub(crate) struct Ledger {
     /// The term of the entry at the head's point, and the last mark up to there.
     pub term: Option<u64>,
     pub mark: Option<Mark>,
+    /// Whether that mark is from an earlier term, so that the next command is a new one.
+    pub awaits_mark: bool,
+    /// The members of the cluster when the head was written.
+    pub membership: Option<Box<Membership>>,
     /// The newest base.
     pub base: Option<StoredBase>,
     /// What the writer has found wrong with that base, or with the changes behind it.

@@ -54,12 +54,13 @@ impl Archive {
         }))
     }
 
-    /// The mark of the entry at `index`, which has this `term`. The head lacks it if an election lies between the two.
+    /// The mark of the entry at `index`, which has this `term`. The head lacks it if it is older than that term's first command.
     fn last_mark(&self, catalog: &Catalog, term: u64, index: u64) -> Result<Option<Mark>, Error> {
         let Some(head) = &catalog.head else {
             return Ok(None);
         };
-        if head.ledger.term == Some(term) || head.ledger.mark.is_none() {
+        let is_in_head = head.ledger.term == Some(term) && !head.ledger.awaits_mark;
+        if is_in_head || head.ledger.mark.is_none() {
             return Ok(head.ledger.mark);
         }
         let mut read_to = head.point.index;

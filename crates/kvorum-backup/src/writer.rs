@@ -33,7 +33,7 @@ pub use self::dispute::ForeignBackup;
 use self::pace::Pace;
 pub(crate) use self::shared::Shared;
 use self::shared::Thread;
-use crate::{Key, Lineage, Location, Point, now_ms};
+use crate::{Key, Lineage, Location, Membership, Point, now_ms};
 
 /// About the content of one object, in bytes.
 const OBJECT_BYTES: usize = crate::salvage::PART_BYTES;
@@ -78,6 +78,10 @@ pub trait Member: Send + Sync + 'static {
     /// The terms of the entries that it has applied.
     fn lineage(&self) -> Lineage {
         Lineage::default()
+    }
+    /// The members of its cluster; `None` while it lacks the name of a voter.
+    fn membership(&self) -> Option<Membership> {
+        None
     }
     /// The last [`Writer::bulletin`] of each other member that answers; does not wait.
     fn bulletins(&self) -> Vec<Bytes> {

@@ -13,12 +13,14 @@ use kvorum_api::core::conditions::Detect;
 use kvorum_api::metrics::Metrics;
 use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_backup::{
-    ForeignBackup, Frames, Key, Lineage, Location, Mark, Member, Options, Point, Standing, Status, Writer,
+    ForeignBackup, Frames, Key, Lineage, Location, Mark, Member, Membership, Options, Point, Standing,
+    Status, Writer,
 };
 use kvorum_model::{Content, LogEntry};
 use kvorum_mvcc::follow::preview;
 use kvorum_mvcc::{LsmStore, ReadView, Reader, StoreError, TermMark};
 use kvorum_node::LogReader;
+use kvorum_node::discovery::Size;
 use kvorum_options::MemberOptions;
 use kvorum_proto::kvorum::v1::BackupStatus;
 use kvorum_raft::{Entry, EntryKind};
@@ -307,6 +309,29 @@ impl Member for Backed {
                 .collect(),
             marks_from: Some(TermMark::complete_from(marks)),
         }
+    }
+
+    fn membership(&self) -> Option<Membership> {
+        let status = self.handle.status();
+        let mut membership = Membership {
+            size: Size::of(&status.cluster).map(Size::get),
+            ..Membership::default()
+        };
+        for member in status
+            .cluster
+            .members
+            .values()
+            .filter(|member| !member.name.is_empty())
+        {
+            let group = match status.configuration.is_voter(member.id) {
+                true => &mut membership.voters,
+                false => &mut membership.learners,
+            };
+            if let Some(address) = member.peer_addresses.first() {
+                group.insert(member.name.clone(), address.clone());
+            }
+        }
+        (membership.voters.len() >= status.configuration.voters.len()).then_some(membership)
     }
 
     fn bulletins(&self) -> Vec<Bytes> {

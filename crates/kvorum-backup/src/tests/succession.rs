@@ -143,6 +143,21 @@ fn tip_includes_the_changes_beyond_the_head() {
 }
 
 #[test]
+fn tip_has_the_mark_that_follows_the_first_head_of_a_term() {
+    let mut world = quiet(&Memory::default());
+    let mut head = world.archive().head().unwrap().unwrap();
+    let first = world.cluster().point().index + 1;
+    world.elect();
+    world.pass(5, 0);
+    head.ledger.term = Some(2);
+    head.ledger.awaits_mark = true;
+    world.archive().put_head(&head).unwrap();
+
+    let tip = world.archive().tip().unwrap().unwrap();
+    assert_eq!(tip.mark.map(|mark| mark.index), Some(first));
+}
+
+#[test]
 fn displaced_cluster_protests_within_a_minute_and_keeps_its_backup() {
     for case in ["idle", "busy, and nothing can be deleted", "restarted"] {
         let memory = Memory::default();

@@ -185,7 +185,8 @@ impl Shipper {
         let has_news = tip.since != stored.since
             || tip.ledger.base != stored.ledger.base
             || tip.ledger.damage != stored.ledger.damage
-            || tip.ledger.mark != stored.ledger.mark;
+            || tip.ledger.mark != stored.ledger.mark
+            || tip.ledger.membership != stored.ledger.membership;
         let is_prompted = self.shared.state().notice.wants_base(&tip);
         let interval = match tip.point == stored.point {
             _ if is_prompted => PROMPTED_HEAD_INTERVAL,
@@ -287,6 +288,7 @@ impl Shipper {
     /// Moves the tip to `point`, whose entries are stored.
     fn advance(&self, tick: &Tick, point: Point) -> Head {
         let log = self.shared.member.lineage().into_summary();
+        let membership = self.shared.member.membership().map(Box::new);
         self.shared.change_tip(|tip| {
             tip.writer = tick.standing.id;
             tip.writer_name.clone_from(&tick.standing.name);
@@ -294,6 +296,11 @@ impl Shipper {
             tip.point = point;
             tip.ledger.term = log.term_at(point.index);
             tip.ledger.mark = log.mark_at(point.index);
+            tip.ledger.awaits_mark = tip
+                .ledger
+                .mark
+                .is_some_and(|mark| log.term_at(mark.index) != tip.ledger.term);
+            tip.ledger.membership = membership;
             tip.ledger.quiet_ms = match tick.pace {
                 Pace::Quiet => (IDLE_HEAD_INTERVAL + BUSY_HEAD_INTERVAL).as_millis() as u64,
                 Pace::Free | Pace::Compatible => 0,

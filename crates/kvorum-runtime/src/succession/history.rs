@@ -82,9 +82,11 @@ impl History {
         let mark = self.marks.last_key_value();
         let by_mark = mark.map(|(index, hash)| log.compare(*index, Claim::Mark(Some(*hash))));
         let by_term = self.term.map(|term| log.compare(self.index, Claim::Term(term)));
+        // Old disks share the earlier marks and use the next term again, so only the last mark is a proof.
+        let has_same_last_mark = other.marks.range(..=self.index).next_back() == mark;
         match (by_term, by_mark) {
             (Some(Answer::HasAnother), _) | (_, Some(Answer::HasAnother)) => Some(false),
-            (Some(Answer::Has), Some(Answer::Has)) => Some(true),
+            (Some(Answer::Has), Some(Answer::Has)) if has_same_last_mark => Some(true),
             // Data from earlier versions has no marks, but old disks and unrelated clusters use the same terms.
             (Some(Answer::Has), None)
                 if self.cluster == other.cluster && log.mark_at(self.index).is_none() =>
@@ -172,6 +174,8 @@ mod tests {
         forgetful.terms.pop_first();
         let mut unmarked = later.clone();
         unmarked.marks.clear();
+        let mut without_last_mark = later.clone();
+        without_last_mark.marks.pop_last();
 
         for (case, own, other, expected) in [
             ("earlier", &common, &later, Surplus::None),
@@ -203,6 +207,12 @@ mod tests {
             (
                 "only an equal term",
                 &unmarked,
+                &common.then(3, 50),
+                Surplus::Unknown,
+            ),
+            (
+                "only an earlier mark",
+                &without_last_mark,
                 &common.then(3, 50),
                 Surplus::Unknown,
             ),
