@@ -14,6 +14,7 @@ mod source;
 mod survey;
 mod way_out;
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::Path;
 
@@ -161,7 +162,8 @@ fn prepare(
         .clone()
         .filter(|_| location::must_watch(&survey, &sources.backup));
     let watch = watched.map(WriterWatch::start);
-    let inspections = collect::inspections(host, &survey);
+    let mut inspections = BTreeMap::new();
+    collect::inspect(host, &survey, &mut inspections);
     members::check_obstacles(&inspections)?;
 
     let mut room = Room::count(
@@ -180,7 +182,7 @@ fn prepare(
         check_still_leaderless(host, operator)?;
     }
     let (staged, name) = loaded?;
-    let source = sources.examine(options, &staged)?;
+    let source = sources.examine(options, &survey, &staged)?;
     if let Some(line) = decision::repetition(&survey, request, &source)? {
         operator.tell(&line);
         return Ok(None);
@@ -195,16 +197,15 @@ fn prepare(
         room.check_others(&survey)?;
     }
 
-    let policies = inspections
-        .into_iter()
-        .filter_map(|(name, inspection)| Some((name, inspection.policy?)));
+    // A slow member gets a second chance, and the source may have named further members.
+    collect::inspect(host, &survey, &mut inspections);
     let evidence = Evidence {
         options,
         request,
         survey: &survey,
         backup,
         source: &source,
-        policies: policies.collect(),
+        inspections,
         old_addresses: collect::old_addresses(host, &survey, &members::unasked(&survey, &source)),
         sites: collect::sites(host, &sites::known(&survey, &source)),
         writer: watch.map_or(Ok(BackupWriter::Absent), |watch| {

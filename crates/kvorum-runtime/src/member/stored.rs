@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 
+use kvorum_model::{Command, Content};
 use kvorum_mvcc::{AuthState, LsmStore, TermMark};
 use kvorum_node::NodeStatus;
 use kvorum_node::recovery::Replica;
 use kvorum_options::MemberOptions;
 
 use super::node_options::{machine_options, node_options, store_options};
+use crate::backup::content_of;
 use crate::directory::Directory;
 use crate::directory::claim::Claim;
 use crate::directory::identity::Identity;
@@ -15,8 +17,10 @@ use crate::directory::log_disk::LogDisk;
 use crate::directory::recovery::{apply_log, recover};
 use crate::ending::StartError;
 use crate::succession::history::History;
-use crate::succession::kept::KeptData;
-use crate::succession::protocol::Position;
+use crate::succession::journal::Dataset;
+
+/// About so many bytes of entries are examined at once.
+const READ_BYTES: usize = 4 << 20;
 
 /// What the log and the store of a member say.
 pub(crate) struct StoredReplica {
@@ -24,19 +28,17 @@ pub(crate) struct StoredReplica {
     pub(crate) status: NodeStatus,
     pub(crate) marks: Vec<TermMark>,
     pub(crate) history: History,
+    revision_max: Option<i64>,
     pub(crate) auth: Arc<AuthState>,
     /// Whether no client has stored anything here, and no other member can rely on a vote or an entry of this one.
     pub(crate) is_unused: bool,
 }
 
 impl StoredReplica {
-    pub(crate) fn as_kept(&self) -> KeptData {
-        KeptData {
-            history: self.history.clone(),
-            last: Position {
-                term: self.status.last.term,
-                index: self.status.last.index,
-            },
+    pub(crate) fn as_kept(&self) -> Dataset {
+        Dataset {
+            revision_max: self.revision_max,
+            ..Dataset::of(&self.status, self.history.clone())
         }
     }
 }
@@ -84,10 +86,34 @@ pub(crate) fn read(
     Ok(StoredReplica {
         marks: view.term_marks().to_vec(),
         history: History::of(&view, identity.cluster_uuid),
+        revision_max: revision_max(&replica, status.last.index),
         auth,
         is_unused: is_blank && (was_always_alone || is_before_first_election(&status)),
         status,
     })
+}
+
+/// The highest revision that the log up to `last` can lead to; `None` if its entries do not show that.
+///
+/// The remaining entries may be uncommitted, so they are only counted, and never reach the member's store.
+fn revision_max(replica: &Replica<LogDisk, LsmStore>, last: u64) -> Option<i64> {
+    let reader = replica.log.reader();
+    let mut revision = replica.apply.machine().revision();
+    let mut index = replica.apply.applied().index;
+    while index < last {
+        let entries = reader.fetch(index + 1, last, READ_BYTES).ok()?;
+        index = entries.last()?.index;
+        for content in entries.iter().filter_map(content_of) {
+            match content {
+                Content::Command(
+                    Command::Put(_) | Command::DeleteRange(_) | Command::Txn(_) | Command::LeaseRevoke { .. },
+                ) => revision += 1,
+                Content::Command(Command::Batch(_)) | Content::StandbyPart(_) => return None,
+                _ => {}
+            }
+        }
+    }
+    Some(revision)
 }
 
 /// Whether an initial member has only the entry that it wrote by itself, in term 1. Each vote raises the term.

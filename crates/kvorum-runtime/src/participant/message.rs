@@ -19,7 +19,7 @@ use crate::peers::dial::{Calls, explained, reply_within, unary};
 use crate::peers::questions::{self, Questions};
 use crate::succession::history::History;
 use crate::succession::journal::Dataset;
-use crate::succession::protocol::{Objection, Position, Role, Seat, Seats, Standing, Uuid};
+use crate::succession::protocol::{Objection, Role, Seat, Seats, Standing, Uuid};
 
 /// Peer addresses by the names of their members.
 pub(crate) type Addresses = BTreeMap<String, String>;
@@ -173,25 +173,15 @@ impl Data {
             has_foreign_backup: handle.noted().is_backup_foreign(),
             reserve_bytes: handle.noted().reserve_bytes(),
         };
-        Data::of(&status, history, Some(running))
+        Data::of(&status, Dataset::of(&status, history), Some(running))
     }
 
-    pub(super) fn of(status: &NodeStatus, history: History, running: Option<RunningReport>) -> Data {
+    pub(super) fn of(status: &NodeStatus, dataset: Dataset, running: Option<RunningReport>) -> Data {
         if !Content::of(status).has_state {
             return Data::Empty;
         }
-        let last = Position {
-            term: status.last.term,
-            index: status.last.index,
-        };
         Data::Usable(Box::new(ReplicaReport {
-            dataset: Dataset {
-                cluster: history.cluster,
-                last,
-                revision: status.revision,
-                aside: None,
-                history: Some(history),
-            },
+            dataset,
             term: status.term,
             feature_level: status.cluster.feature_level,
             seats: seats(&status.configuration, &status.cluster),

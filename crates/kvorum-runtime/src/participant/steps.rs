@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use kvorum_api::activity::now_ms;
 use kvorum_api::replica::handle::ReplicaHandle;
-use kvorum_mvcc::{LsmStore, Reader};
+use kvorum_mvcc::{FEATURE_LEVEL, LsmStore, Reader};
 use kvorum_node::discovery::Size;
 use kvorum_node::peers::Hello;
 use tokio::runtime::Handle;
@@ -201,7 +201,7 @@ impl Participant {
         let data = match stored::read(&self.options, identity, claim) {
             Ok(stored) => {
                 self.memory().stored_policy = Some(Policy::of(&stored.auth, &stored.status.cluster));
-                Data::of(&stored.status, stored.history, None)
+                Data::of(&stored.status, stored.as_kept(), None)
             }
             Err(error) => Data::Unreadable(error.to_string()),
         };
@@ -312,7 +312,8 @@ impl Participant {
                 initial_members: Vec::new(),
                 started: false,
             };
-            claim.create(&identity, Layout::Top).map_err(io::Error::other)?;
+            let layout = Layout::of_new_member(options, FEATURE_LEVEL);
+            claim.create(&identity, layout).map_err(io::Error::other)?;
             switch::note_predecessor(&options.data_dir, decided)?;
             return Ok(Settled::Changed);
         }

@@ -60,14 +60,14 @@ impl Drop for WriterWatch {
     }
 }
 
-/// By the names of the members that have answered.
-pub(super) fn inspections(host: &Host, survey: &Survey) -> BTreeMap<String, Inspection> {
-    let members = survey.reports.iter();
-    let addresses = members.map(|report| (report.standing.name.clone(), report.standing.address.clone()));
+/// Adds the inspections of the members that have not given one yet, by their names.
+pub(super) fn inspect(host: &Host, survey: &Survey, inspections: &mut BTreeMap<String, Inspection>) {
+    let members = survey.reports.iter().map(|report| &report.standing);
+    let addresses = members
+        .filter(|member| !inspections.contains_key(&member.name))
+        .map(|member| (member.name.clone(), member.address.clone()));
     let answers = host.ask(addresses.collect(), Question::Inspect).into_iter();
-    answers
-        .filter_map(|(name, answer)| Some((name, answer.ok()?.inspection?)))
-        .collect()
+    inspections.extend(answers.filter_map(|(name, answer)| Some((name, answer.ok()?.inspection?))));
 }
 
 pub(super) fn old_addresses(host: &Host, survey: &Survey, addresses: &Addresses) -> Vec<OldAddress> {

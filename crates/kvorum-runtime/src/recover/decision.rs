@@ -49,7 +49,13 @@ pub(super) fn needless(options: &MemberOptions, survey: &Survey, backup: &OwnBac
     if let Err(refusal) = sites::check_primary(survey) {
         return refusal;
     }
+    let has_notice = backup.found().is_some_and(|found| found.takeover.is_some());
     match losses::hidden_in_backup(options, survey, backup) {
+        // A displaced cluster must not be led to replace its data with that of a rehearsal.
+        Some(finding) if has_notice => format!(
+            "the cluster has a leader, and its backup location has a takeover notice; if a copy or a rehearsal has written there, \
+             recover nothing, and give this cluster a new, empty backup-to; otherwise, {finding}"
+        ),
         Some(finding) => format!("the cluster has a leader, but {finding}"),
         None => "the cluster has a leader, so it needs no recovery; to go back to earlier data, give --at or --from".to_owned(),
     }

@@ -2,16 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use kvorum_backup::Point;
+use kvorum_backup::{Membership, Point};
 use kvorum_mvcc::site::Card;
 use kvorum_options::MemberOptions;
 
 use super::Request;
-use super::survey::Survey;
-use crate::participant::message::SiteReport;
+use super::survey::{Survey, voters};
+use crate::participant::message::{Inspection, SiteReport};
 use crate::participant::policy::Policy;
 use crate::succession::history::History;
-use crate::succession::protocol::{Seats, Uuid};
+use crate::succession::protocol::{Role, Seat, Seats, Uuid};
 
 pub(super) struct Evidence<'a> {
     pub(super) options: &'a MemberOptions,
@@ -19,8 +19,8 @@ pub(super) struct Evidence<'a> {
     pub(super) survey: &'a Survey,
     pub(super) backup: &'a OwnBackup,
     pub(super) source: &'a SourceState,
-    /// By the names of the members that have data, and have reported it.
-    pub(super) policies: BTreeMap<String, Policy>,
+    /// By the names of the members that have answered in time.
+    pub(super) inspections: BTreeMap<String, Inspection>,
     pub(super) old_addresses: Vec<OldAddress>,
     /// The other sites that have answered.
     pub(super) sites: Vec<Card>,
@@ -88,6 +88,8 @@ pub(super) struct SourceState {
     pub(super) policy: Policy,
     pub(super) seats: Seats,
     pub(super) size: Option<usize>,
+    /// Whether `seats` and `size` are the last ones that a backup has recorded, and not those from the time of this state.
+    pub(super) has_last_members: bool,
     pub(super) sites: SiteReport,
     /// The point in time, if it comes from a backup.
     pub(super) point: Option<Point>,
@@ -96,6 +98,18 @@ pub(super) struct SourceState {
     /// The text of that backup's takeover notice.
     pub(super) takeover: Option<String>,
     pub(super) notes: Vec<String>,
+}
+
+impl SourceState {
+    pub(super) fn set_last_members(&mut self, last: Membership) {
+        self.seats = voters(last.voters);
+        for (name, address) in last.learners {
+            let role = Role::Learner;
+            self.seats.insert(name, Seat { address, role });
+        }
+        self.size = last.size.or(self.size);
+        self.has_last_members = true;
+    }
 }
 
 /// A stored address of a member, at which the survey has not found that member.

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use kvorum_api::activity::now_ms;
-use kvorum_backup::{Archive, Location, Point};
+use kvorum_backup::{Archive, Location, Membership, Point};
 use kvorum_node::discovery::Size;
 use kvorum_options::MemberOptions;
 use kvorum_options::backup::BackupMoment;
@@ -121,6 +121,8 @@ pub(super) struct Sources {
     pub(super) archive: Option<Archive>,
     /// The newest state that this backup knows of.
     backed_up: Option<Point>,
+    /// The backup in `--from`.
+    named: Option<Archive>,
     row: Option<String>,
     choice: Choice,
 }
@@ -153,12 +155,13 @@ impl Sources {
 
         let at = request.at.unwrap_or(BackupMoment::Newest);
         let is_own = |path: &Path| path.canonicalize().ok() == options.data_dir.canonicalize().ok();
+        let mut named = None;
         let choice = match &request.from {
             Some(Given::Path(path)) if is_own(path) => Choice::Own,
             Some(Given::Path(path)) => Choice::Path(path.clone()),
             Some(Given::Location(location)) => {
-                let named = open(options, location).map_err(|error| error.to_string())?;
-                Choice::Backup(moment(&named, at)?.into())
+                let opened = open(options, location).map_err(|error| error.to_string())?;
+                Choice::Backup(moment(named.insert(opened), at)?.into())
             }
             None if request.at.is_some() => {
                 let archive = archive
@@ -176,6 +179,7 @@ impl Sources {
             backup: evidence,
             archive: archive.ok(),
             backed_up,
+            named,
             row: has_row.then(|| survey.row("backup", &state)),
             choice,
         })
@@ -284,7 +288,12 @@ impl Sources {
     }
 
     /// What the loaded source has.
-    pub(super) fn examine(&self, options: &MemberOptions, staged: &Staged) -> Result<SourceState, String> {
+    pub(super) fn examine(
+        &self,
+        options: &MemberOptions,
+        survey: &Survey,
+        staged: &Staged,
+    ) -> Result<SourceState, String> {
         let machine = staged.machine();
         let view = machine.reader().view();
         let cluster = machine.cluster();
@@ -308,7 +317,28 @@ impl Sources {
             state.takeover = archive.takeover().map_err(|error| error.to_string())?;
             state.notes.extend_from_slice(backup.notes());
         }
+        if survey.is_presumed
+            && let Some(last) = self
+                .members_after(&state.history)
+                .map_err(|error| error.to_string())?
+        {
+            state.set_last_members(last);
+        }
         Ok(state)
+    }
+
+    /// The last members in a backup that goes on after `source`. After a takeover, they would be those of a copy.
+    fn members_after(&self, source: &History) -> Result<Option<Membership>, Error> {
+        for archive in self.archive.iter().chain(&self.named) {
+            let is_later = match archive.uuid() == source.cluster {
+                true => history_of(archive)?.is_some_and(|last| last.index > source.index),
+                false => archive.predecessors().contains(&source.cluster),
+            };
+            if is_later && archive.takeover()?.is_none() {
+                return Ok(archive.membership()?);
+            }
+        }
+        Ok(None)
     }
 
     /// The highest revision that a client is known to have seen, and its time.

@@ -13,6 +13,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use kvorum_node::NodeStatus;
 use kvorum_wal::disk::{RealDisk, read_file, replace_file_durably};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -55,6 +56,8 @@ pub(crate) struct Dataset {
     pub(crate) last: Position,
     /// The applied revision. The log may have later writes.
     pub(crate) revision: i64,
+    /// The highest revision that the whole log can lead to. It is known only if the files of a stopped member were read.
+    pub(crate) revision_max: Option<i64>,
     /// Its name in the data directory, if it is set aside.
     pub(crate) aside: Option<String>,
     /// Version 0.6.0 does not record it.
@@ -62,6 +65,20 @@ pub(crate) struct Dataset {
 }
 
 impl Dataset {
+    pub(crate) fn of(status: &NodeStatus, history: History) -> Dataset {
+        Dataset {
+            cluster: history.cluster,
+            last: Position {
+                term: status.last.term,
+                index: status.last.index,
+            },
+            revision: status.revision,
+            revision_max: None,
+            aside: None,
+            history: Some(history),
+        }
+    }
+
     /// Its history, or else the little that the end of its log shows.
     pub(crate) fn known_history(&self) -> History {
         self.history.clone().unwrap_or(History {
@@ -71,6 +88,19 @@ impl Dataset {
             revision: self.revision,
             ..History::default()
         })
+    }
+
+    /// Whether its log may end with writes that are not applied. The cluster may have acknowledged them all the same.
+    pub(crate) fn has_pending_writes(&self) -> bool {
+        self.last.index > self.known_history().index && self.revision_max != Some(self.revision)
+    }
+
+    /// Whether `other` provably has all entries of its log, including those that are not applied.
+    pub(crate) fn is_log_within(&self, other: &History) -> bool {
+        let term_there = other.terms.range(..=self.last.index).next_back();
+        self.known_history().is_within(other) == Some(true)
+            && self.last.index <= other.index
+            && term_there.is_some_and(|(_, term)| *term == self.last.term)
     }
 }
 

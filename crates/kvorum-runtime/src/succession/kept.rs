@@ -7,24 +7,14 @@ use std::path::{Path, PathBuf};
 
 use kvorum_api::condition::detail_about;
 use kvorum_options::MemberOptions;
-use serde::{Deserialize, Serialize};
 
 use super::history::{History, Surplus};
-use super::journal::{self, Journal, recovery_of};
-use super::protocol::Position;
+use super::journal::{self, Dataset, Journal, recovery_of};
 use crate::directory::{aside, cluster_in};
 
 const SUMMARY: &str = "summary";
 
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct KeptData {
-    /// It ends with the last entry that the member knew to be committed.
-    pub(crate) history: History,
-    /// The end of the log.
-    pub(crate) last: Position,
-}
-
-impl KeptData {
+impl Dataset {
     /// The data is safe without its summary, so a failure is only logged.
     pub(crate) fn record(&self, aside: &Path) {
         if let Err(error) = journal::write(aside, SUMMARY, self) {
@@ -32,48 +22,50 @@ impl KeptData {
         }
     }
 
-    /// The entries after the history may have been acknowledged by another member.
     fn writes_beyond(&self, other: &History) -> Surplus {
-        let term_there = other.terms.range(..=self.last.index).next_back();
-        let has_whole_log = self.history.is_within(other) == Some(true)
-            && self.last.index <= other.index
-            && term_there.is_some_and(|(_, term)| *term == self.last.term);
-        match self.history.writes_beyond(other) {
-            Surplus::None if self.has_tail() && !has_whole_log => Surplus::Unknown,
+        match self.known_history().writes_beyond(other) {
+            Surplus::None if self.has_pending_writes() && !self.is_log_within(other) => Surplus::Unknown,
             surplus => surplus,
         }
     }
 
-    fn has_tail(&self) -> bool {
-        self.last.index > self.history.index
-    }
-
     fn describe(&self, surplus: Surplus) -> String {
-        let tail = match self.last.index.saturating_sub(self.history.index) {
-            0 => String::new(),
-            1 => " and 1 later log entry".to_owned(),
-            count => format!(" and {count} later log entries"),
+        let tail = match self.revision_max {
+            _ if !self.has_pending_writes() => String::new(),
+            Some(revision) => format!(" and later log entries that may reach revision {revision}"),
+            None => " and later log entries".to_owned(),
         };
         let verdict = match surplus {
             Surplus::Some => "with writes that the cluster lacks",
             Surplus::Unknown => "and kvorum cannot tell whether the cluster has all of its writes",
             Surplus::None => "and the cluster has all of its writes of keys",
         };
-        format!("it has {}{tail}, {verdict}", self.history)
+        format!("it has {}{tail}, {verdict}", self.known_history())
     }
+}
+
+/// The data that the last recovery has set aside, and its directory.
+fn in_journal(data_dir: &Path) -> io::Result<Option<(PathBuf, Dataset)>> {
+    let kept = Journal::load(data_dir)?.kept;
+    let placed = kept.and_then(|kept| Some((data_dir.join(kept.aside.as_ref()?), kept)));
+    // If the member could not read its data, the journal describes earlier data, whose name may be in use again.
+    Ok(placed.filter(|(dir, kept)| cluster_in(dir) == Some(kept.cluster)))
 }
 
 /// Records the data that a recovery has just set aside.
 pub(crate) fn record_from_journal(data_dir: &Path) -> io::Result<()> {
-    if let Some(kept) = Journal::load(data_dir)?.kept
-        && let (Some(name), Some(history)) = (kept.aside, kept.history)
-        // If the member could not read its data, the journal describes earlier data, whose name may be in use again.
-        && cluster_in(&data_dir.join(&name)) == Some(kept.cluster)
-    {
-        let last = kept.last;
-        KeptData { history, last }.record(&data_dir.join(name));
+    if let Some((dir, kept)) = in_journal(data_dir)? {
+        kept.record(&dir);
     }
     Ok(())
+}
+
+/// Version 0.6.0 writes no summary, but its journal has the revision of the last directory.
+fn summary_of(dir: &Path, data_dir: &Path) -> Option<Dataset> {
+    journal::read(dir, SUMMARY).ok().flatten().or_else(|| {
+        let (place, kept) = in_journal(data_dir).ok()??;
+        (place == dir).then_some(kept)
+    })
 }
 
 /// A line for each directory with data that is set aside. Those with writes that `present` lacks come first.
@@ -87,10 +79,10 @@ pub(crate) fn describe_all(options: &MemberOptions, present: &History) -> Vec<St
     let mut lines = Vec::new();
     for dir in &dirs {
         let whole = dirs.iter().find(|whole| is_part_of(dir, whole));
-        let (surplus, remark) = match (journal::read::<KeptData>(dir, SUMMARY), whole) {
-            (Ok(Some(kept)), _) => {
+        let (surplus, remark) = match (summary_of(dir, &options.data_dir), whole) {
+            (Some(kept), _) => {
                 // A recovery raises the revision, so its source shows better what it has discarded.
-                let source = recovered.as_ref().filter(|_| kept.history.cluster != present.cluster);
+                let source = recovered.as_ref().filter(|_| kept.cluster != present.cluster);
                 let surplus = kept.writes_beyond(source.unwrap_or(present));
                 (surplus, kept.describe(surplus))
             }
@@ -118,13 +110,18 @@ fn is_part_of(dir: &Path, whole: &Path) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::succession::protocol::Position;
 
     #[test]
     fn unapplied_entries_count_unless_the_cluster_has_them() {
         let applied = History::blank(1).then(1, 5);
         let whole_log = History::blank(1).then(1, 6);
-        let kept = KeptData {
-            history: applied.clone(),
+        let mut kept = Dataset {
+            cluster: 1,
+            revision: 6,
+            revision_max: Some(7),
+            aside: None,
+            history: Some(applied.clone()),
             last: Position {
                 term: 1,
                 index: whole_log.index,
@@ -134,5 +131,10 @@ mod tests {
         assert_eq!(kept.writes_beyond(&applied), Surplus::Unknown);
         assert_eq!(kept.writes_beyond(&applied.then(2, 9)), Surplus::Unknown);
         assert_eq!(kept.writes_beyond(&History::blank(1).then(1, 4)), Surplus::Some);
+        assert!(kept.describe(Surplus::Some).contains("may reach revision 7"));
+
+        // The last entry writes no key.
+        kept.revision_max = Some(6);
+        assert_eq!(kept.writes_beyond(&applied), Surplus::None);
     }
 }

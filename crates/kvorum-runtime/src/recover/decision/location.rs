@@ -61,8 +61,12 @@ pub(super) fn judge(evidence: &Evidence<'_>, plan: &mut Plan) {
         plan.doubt("without the backup, nothing shows whether the lost members still run");
     }
     // A rehearsal has read its original's backup, and must not take it if its members get the original's settings later.
-    plan.recovery.origin.leaves_backup =
-        matches!(backup, OwnBackup::Empty) && evidence.source.point.is_some();
+    let has_no_backup = match backup {
+        OwnBackup::Empty => true,
+        OwnBackup::NotConfigured => survey.reports.iter().all(|report| report.backup_to.is_empty()),
+        OwnBackup::Unreadable | OwnBackup::Found(_) => false,
+    };
+    plan.recovery.origin.leaves_backup = has_no_backup && evidence.source.point.is_some();
 
     if survey.has_leader() {
         if let Some(why) = dispute(survey, backup) {

@@ -16,6 +16,9 @@ use crate::recover::survey::{Survey, list};
 use crate::succession::history::{History, Surplus};
 use crate::succession::journal::Dataset;
 
+/// The name of the backup among the candidates.
+const BACKUP: &str = "the backup";
+
 /// A copy of the data that could be recovered in place of the source.
 struct Candidate {
     name: String,
@@ -59,7 +62,7 @@ fn candidates(evidence: &Evidence<'_>) -> Vec<Candidate> {
     if let Some(history) = backup.related(survey).and_then(|found| found.history.clone()) {
         let is_same_log = source.is_from_own_backup && history.cluster == source.history.cluster;
         found.push(Candidate {
-            name: "the backup".to_owned(),
+            name: BACKUP.to_owned(),
             later: is_same_log.then(|| history.revision - source.history.revision),
             history,
             command: format!("`kvorum recover --from {}`", word(&options.backup.to)),
@@ -81,7 +84,10 @@ pub(super) fn judge(evidence: &Evidence<'_>, plan: &mut Plan) {
     let source = evidence.source;
     source.notes.iter().for_each(|note| plan.warn(note));
     match evidence.request.is_chosen() {
-        true => show_discarded(evidence, plan),
+        true => {
+            show_discarded(evidence, plan);
+            show_pending(evidence, plan);
+        }
         false => doubt_own_choice(evidence, plan),
     }
 }
@@ -91,7 +97,16 @@ fn show_discarded(evidence: &Evidence<'_>, plan: &mut Plan) {
     if let Some(point) = source.point {
         plan.lines.push(format!("The point in time is {point}."));
     }
-    let candidates = candidates(evidence);
+    let mut candidates = candidates(evidence);
+    // A location that the recovery leaves alone may be that of a running original, which loses nothing.
+    if plan.recovery.origin.leaves_backup
+        && let Some(Candidate { history, .. }) = candidates.pop_if(|last| last.name == BACKUP)
+        && let Some(has) = has_or_may_have(history.writes_beyond(&source.history))
+    {
+        plan.lines.push(format!(
+            "The backup {has} writes that the source lacks, up to {history}. They stay there."
+        ));
+    }
     let later = candidates.iter().filter_map(|candidate| candidate.later).max();
     if let Some(count) = later.filter(|count| *count > 0) {
         plan.lines.push(format!(
@@ -117,6 +132,20 @@ fn show_discarded(evidence: &Evidence<'_>, plan: &mut Plan) {
         plan.lines.push(format!(
             "All writes that the source lacks are discarded, up to {}.",
             ends.join(" and ")
+        ));
+    }
+}
+
+/// A leader acknowledges a write before its followers apply it, so a survivor's revision may not show the last ones.
+fn show_pending(evidence: &Evidence<'_>, plan: &mut Plan) {
+    if !evidence.survey.has_leader()
+        && let Some((name, newest)) = evidence.survey.newest()
+        && newest.has_pending_writes()
+        && !newest.is_log_within(&evidence.source.history)
+    {
+        plan.warn(&format!(
+            "the log of {name} goes on after revision {}, and may have acknowledged writes that the source lacks",
+            newest.revision
         ));
     }
 }
@@ -204,11 +233,22 @@ pub(super) fn hidden_in_backup(
     }
 
     let mut running = survey.reports.iter().filter_map(|report| report.data.running());
-    let is_reported = clusters.contains(&found.owner) && running.any(|member| member.has_foreign_backup);
+    // A member that has just joined a recovered cluster refuses its predecessor's location for a moment.
+    let is_reported =
+        running.any(|member| member.has_foreign_backup && (member.leads || clusters.contains(&found.owner)));
     let stored = found
         .history
         .as_ref()
         .filter(|_| is_reported || location::is_ahead(survey, backup))?;
+    // A cluster that has followed this advice must not get it again, even if its log no longer proves where it came from.
+    let mut sources = survey
+        .decisions()
+        .filter_map(|decided| decided.origin.source.as_ref());
+    if sources.any(|source| {
+        (source.cluster, source.index, source.revision) == (stored.cluster, stored.index, stored.revision)
+    }) {
+        return None;
+    }
     let (_, newest) = survey.newest()?;
     let has = has_or_may_have(stored.writes_beyond(&newest.known_history()))?;
     Some(format!(

@@ -97,10 +97,10 @@ pub(in crate::recover) fn check_obstacles(inspections: &BTreeMap<String, Inspect
     Ok(())
 }
 
-/// Whether the source is the last state that the backup knows of. The members of an earlier one may have changed since.
-fn is_last_state(backup: &OwnBackup, source: &SourceState) -> bool {
+/// Whether the members are the last ones that a backup knows of. Those of an earlier state may have changed since.
+fn knows_last_members(backup: &OwnBackup, source: &SourceState) -> bool {
     let stored = backup.found().and_then(|found| found.history.as_ref());
-    stored.is_some_and(|stored| stored.is_within(&source.history) == Some(true))
+    source.has_last_members || stored.is_some_and(|stored| stored.is_within(&source.history) == Some(true))
 }
 
 /// The members of a cluster of which no disk is left. The settings give their addresses, but may list more or fewer than it had.
@@ -118,7 +118,7 @@ pub(in crate::recover) fn presume(
     match (options.roster().ok().flatten(), source.size) {
         (Some(roster), Some(stored)) => {
             let mut size = stored.min(roster.members.len());
-            if !is_last_state(backup, source) {
+            if !knows_last_members(backup, source) {
                 let last = roster.members.iter().rposition(|member| answers(&member.name));
                 size = size.max(last.map_or(0, |ordinal| ordinal + 1));
             }
@@ -172,8 +172,23 @@ pub(super) fn judge(evidence: &Evidence<'_>, plan: &mut Plan) -> Result<(), Stri
     judge_kinship(evidence, plan)?;
     judge_old_addresses(evidence, plan)?;
     judge_silent_quorum(evidence, plan);
+    judge_trials(evidence, plan)?;
     if evidence.survey.is_presumed {
         judge_size(evidence, plan);
+    }
+    Ok(())
+}
+
+fn judge_trials(evidence: &Evidence<'_>, plan: &mut Plan) -> Result<(), String> {
+    check_obstacles(&evidence.inspections)?;
+    for report in &evidence.survey.reports {
+        let name = &report.standing.name;
+        if !matches!(report.data, Data::Empty) && !evidence.inspections.contains_key(name) {
+            plan.doubt(&format!(
+                "{name} has not shown in time that it can set its data aside, so it may fail to join the recovered cluster; check its \
+                 disk, and run the command again"
+            ));
+        }
     }
     Ok(())
 }
@@ -203,9 +218,13 @@ fn judge_kinship(evidence: &Evidence<'_>, plan: &mut Plan) -> Result<(), String>
         (true, _) => {}
         (false, true) => plan.warn("the source is from another cluster, or from other addresses"),
         (false, false) => {
-            return Err("the source is from another cluster, or from other addresses; to replace the data of this cluster with it, add \
-                        --force; if that cluster still runs and has the same clients, this causes a split brain"
-                .to_owned());
+            let refusal = "the source is from another cluster, or from other addresses; to replace the data of this cluster with it, add \
+                           --force; if that cluster still runs and has the same clients, this causes a split brain";
+            // That flag also accepts the notice, which the operator has not seen yet.
+            return Err(match &source.takeover {
+                Some(notice) => format!("{notice}; {refusal}"),
+                None => refusal.to_owned(),
+            });
         }
     }
     Ok(())
@@ -287,11 +306,11 @@ fn judge_size(evidence: &Evidence<'_>, plan: &mut Plan) {
     let listed = voters(configured(options, None));
     if !listed.keys().eq(survey.seats.keys()) {
         plan.lines.push(format!(
-            "The source has other members than the settings. The recovered cluster has {}.",
+            "The old cluster had other members than the settings. The recovered cluster has {}.",
             list(survey.seats.keys())
         ));
     }
-    if is_last_state(backup, source) {
+    if knows_last_members(backup, source) {
         return;
     }
     if let Err(Refusal::NoMajority(silent)) =

@@ -17,9 +17,12 @@ pub(super) fn judge(evidence: &Evidence<'_>, plan: &mut Plan) {
     } = evidence;
     let recovered = &source.policy;
     let stored = backup.related(survey).and_then(|found| found.history.as_ref());
-    let newest = survey
-        .newest()
-        .and_then(|(name, dataset)| Some((evidence.policies.get(name)?, dataset.known_history())));
+    let newest = survey.newest().and_then(|(name, dataset)| {
+        Some((
+            evidence.inspections.get(name)?.policy.as_ref()?,
+            dataset.known_history(),
+        ))
+    });
 
     // A survivor that is only behind the source does not show what the cluster had last.
     let present = newest
@@ -56,6 +59,19 @@ pub(super) fn judge(evidence: &Evidence<'_>, plan: &mut Plan) {
         plan.warn(&format!(
             "later changes of users, permissions and settings are undone, and no member can list them; the source has {users}"
         ));
+        if !recovered.roles.is_empty() {
+            plan.lines.push(format!(
+                "The source has the roles {}.",
+                described(recovered.roles.iter())
+            ));
+        }
+        let settings: Vec<String> = recovered
+            .settings
+            .iter()
+            .map(|(name, value)| format!("{name} {value}"))
+            .collect();
+        plan.lines
+            .push(format!("The source has the settings {}.", list(&settings)));
     }
 }
 

@@ -1,9 +1,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
-use kvorum_backup::Point;
+use kvorum_backup::{Membership, Point};
 
 use super::*;
-use crate::participant::message::{Data, ReplicaReport, Report, RunningReport, SiteReport};
+use crate::participant::message::{Data, Inspection, ReplicaReport, Report, RunningReport, SiteReport};
 use crate::participant::policy::Policy;
 use crate::recover::evidence::{BackupWriter, FoundBackup, Occupant, OldAddress};
 use crate::recover::survey::{Presumed, voters};
@@ -53,8 +53,16 @@ fn dataset(history: History) -> Dataset {
             index: history.index,
         },
         revision: history.revision,
+        revision_max: None,
         aside: None,
         history: Some(history),
+    }
+}
+
+fn inspection(policy: Policy) -> Inspection {
+    Inspection {
+        policy: Some(policy),
+        obstacle: None,
     }
 }
 
@@ -181,7 +189,11 @@ impl Scene {
             survey: &survey,
             backup: &self.backup,
             source: &self.source,
-            policies: self.policies,
+            inspections: self
+                .policies
+                .into_iter()
+                .map(|(name, policy)| (name, inspection(policy)))
+                .collect(),
             old_addresses: unasked
                 .map(|(name, address)| OldAddress {
                     name,
@@ -282,11 +294,20 @@ fn rehearsal_leaves_the_location_that_one_member_has_kept() {
 
 #[test]
 fn rehearsal_never_gets_the_right_to_the_location_of_its_source() {
-    let mut scene = Scene::new();
-    scene.choose(last());
-    scene.source.point = Some(Point::default());
-    scene.backup = OwnBackup::Empty;
-    assert!(scene.plans(Consent::Plain, &[]).recovery.origin.leaves_backup);
+    for backup in [OwnBackup::Empty, OwnBackup::NotConfigured] {
+        let mut scene = Scene::new();
+        scene.choose(last());
+        scene.source.point = Some(Point::default());
+        scene.backup = backup;
+        assert!(scene.plans(Consent::Plain, &[]).recovery.origin.leaves_backup);
+    }
+}
+
+#[test]
+fn member_that_has_not_tried_the_rename_is_a_doubt() {
+    let mut scene = Scene::with_survivor(last());
+    scene.policies.clear();
+    scene.plans(Consent::Informed, &["a has not shown in time"]);
 }
 
 #[test]
@@ -382,6 +403,30 @@ fn size_comes_from_the_source_and_an_earlier_one_does_not_excuse_a_silent_majori
 }
 
 #[test]
+fn last_members_in_the_backup_outrank_those_of_an_earlier_source() {
+    let mut scene = Scene::new();
+    scene.choose(early());
+    scene.reports.truncate(1);
+    scene.source.set_last_members(Membership {
+        voters: [("a".to_owned(), "a:1".to_owned())].into(),
+        size: Some(1),
+        ..Membership::default()
+    });
+    let recovery = scene.plans(Consent::Plain, &["cluster has a."]).recovery;
+    assert_eq!(recovery.origin.size, Some(1));
+}
+
+#[test]
+fn unapplied_end_of_a_survivors_log_is_not_dropped_in_silence() {
+    let mut scene = Scene::with_survivor(last());
+    scene.choose(last());
+    if let Data::Usable(replica) = &mut scene.reports[0].data {
+        replica.dataset.last.index += 1;
+    }
+    scene.plans(Consent::Plain, &["the log of a goes on after revision 26"]);
+}
+
+#[test]
 fn writes_of_another_history_are_a_doubt_whichever_revision_is_higher() {
     Scene::with_survivor(early().then(3, 1)).plans(
         Consent::Informed,
@@ -409,6 +454,9 @@ fn only_writes_of_one_history_are_counted() {
     scene.choose(last());
     let plan = scene.plans(Consent::Plain, &["discarded, up to revision 56 (a)."]);
     assert!(!plan.lines.concat().contains("later write"));
+
+    let of_clone = Scene::with_leader(early(), true).plans(Consent::Plain, &["They stay there."]);
+    assert!(!of_clone.lines.concat().contains("discard"));
 }
 
 #[test]
@@ -425,6 +473,22 @@ fn working_cluster_on_old_disks_is_led_to_its_backup() {
         let refusal = needless(&scene.options(), &scene.survey(), &scene.backup);
         assert!(refusal.contains(expected), "{refusal}");
     }
+}
+
+#[test]
+fn displaced_cluster_is_warned_of_the_data_of_its_copy() {
+    let mut scene = Scene::with_leader(last(), true);
+    scene.found().owner = 2;
+    scene.found().predecessors.push(CLUSTER);
+    scene.found().takeover = Some("two histories".to_owned());
+    let refusal = needless(&scene.options(), &scene.survey(), &scene.backup);
+    assert!(refusal.contains("recover nothing"), "{refusal}");
+
+    let mut lost = Scene::new();
+    lost.move_members_from(0);
+    lost.source.takeover = Some("two histories".to_owned());
+    let refusal = lost.decide().map(|plan| plan.lines).unwrap_err();
+    assert!(refusal.starts_with("two histories"), "{refusal}");
 }
 
 fn grants(holders: &[(&str, &str)]) -> BTreeMap<String, BTreeSet<String>> {
@@ -467,7 +531,11 @@ fn plan_names_users_permissions_and_settings() {
     for mut scene in [Scene::new(), Scene::with_survivor(early())] {
         scene.choose(early());
         scene.source.policy.users = grants(&[("leaver", "root")]);
-        scene.plans(Consent::Plain, &["the source has the users leaver (root)"]);
+        scene.source.policy.roles = grants(&[("app", "write")]);
+        scene.plans(
+            Consent::Plain,
+            &["the source has the users leaver (root)", "the roles app (write)"],
+        );
     }
 }
 

@@ -44,12 +44,20 @@ async fn old_disk_is_led_to_the_newer_backup_and_leaves_its_location_alone() {
 async fn shrunk_cluster_keeps_its_size_and_needs_force_at_a_new_address() {
     let mut cluster = running(2, Formation::Discover).await;
     done(&cluster.members[0], "cluster resize 1").await;
-    put(&cluster, 0, "second").await;
+    // The head follows the changes, so only the next upload shows that it has the new members.
+    for value in ["second", "third"] {
+        put(&cluster, 0, value).await;
+    }
     kill(&mut cluster.members).await;
     lose_disks(&cluster.members);
     restart(&mut cluster.members[..1]).await;
-    recovers(&cluster.members[0], "--yes", &["The recovered cluster has n0."]).await;
-    has(&cluster.members[0], "second").await;
+    recovers(
+        &cluster.members[0],
+        "--at 2 --yes",
+        &["The recovered cluster has n0."],
+    )
+    .await;
+    has(&cluster.members[0], "first").await;
 
     let address = Member::new("moved", cluster.dir.path(), &[]).peer.clone();
     let member = &mut cluster.members[0];
