@@ -15,6 +15,7 @@ pub fn check_claims(plan: &Plan, is_manager_stopped: bool) -> Result<(), Failure
         .flat_map(PlannedObject::owners)
         .map(|owner| owner.uid.as_str())
         .collect();
+    let returning: BTreeSet<&str> = plan.to_restore().filter_map(PlannedObject::uid).collect();
     let sets: Vec<&PlannedObject> = plan
         .to_restore()
         .filter(|item| item.path.resource == "statefulsets")
@@ -22,10 +23,15 @@ pub fn check_claims(plan: &Plan, is_manager_stopped: bool) -> Result<(), Failure
     let is_endangered = |claim: &&PlannedObject| match claim.verdict {
         // Only a claim without owners and dependents is sure to precede all workloads, and safe from the garbage collector.
         Verdict::Restore => !claim.owners().is_empty() || claim.uid().is_none_or(|uid| owners.contains(uid)),
-        Verdict::Terminating | Verdict::DeletedEarlier | Verdict::OwnerMissing | Verdict::OwnerGone => {
+        Verdict::AlreadyBack | Verdict::NameTaken => false,
+        // Whatever keeps the claim out of the plan, its StatefulSet or its owner would return without it.
+        _ => {
             sets.iter().any(|set| is_claim_of(claim, set))
+                || claim
+                    .owners()
+                    .iter()
+                    .any(|owner| returning.contains(owner.uid.as_str()))
         }
-        _ => false,
     };
 
     let claims = plan.items.iter().filter(|item| item.path.resource == CLAIMS);
@@ -34,8 +40,12 @@ pub fn check_claims(plan: &Plan, is_manager_stopped: bool) -> Result<(), Failure
             // The deletion ends only while the manager runs.
             Verdict::Terminating => "run the undo again when the deletion of the claim has finished",
             _ if is_manager_stopped => continue,
-            _ => {
+            Verdict::Restore => {
                 "stop your operators, and kube-controller-manager on all nodes, and add --controller-manager-stopped"
+            }
+            _ => {
+                "stop your operators, and kube-controller-manager on all nodes, and add --controller-manager-stopped; this plan \
+                 leaves the claim out, so restore it with --exact before you start them again"
             }
         };
         let name = escape::line(claim.path.name.as_bytes());

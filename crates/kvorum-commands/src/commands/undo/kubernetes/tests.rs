@@ -630,6 +630,24 @@ fn claim_that_a_controller_could_replace_needs_a_stopped_manager() {
 }
 
 #[test]
+fn owner_that_would_return_without_its_claim_needs_a_stopped_manager() {
+    for owner in [DATABASE, "example.com/widgets/shop/operated"] {
+        let mut store = FakeStore::with_shop();
+        store.create(owner, &[]);
+        store.create(CLAIM, &[owner]);
+        let since = store.revision();
+        store.delete(CLAIM);
+        assert!(controllers::check_claims(&store.plan(since), false).is_ok());
+
+        store.delete(owner);
+        let plan = store.plan(since);
+        assert_eq!(names(&plan, Verdict::OutlivedByOwner), ["data-db-0"]);
+        assert!(controllers::check_claims(&plan, false).is_err());
+        assert!(controllers::check_claims(&plan, true).is_ok());
+    }
+}
+
+#[test]
 fn stateful_set_waits_until_its_terminating_claim_is_gone() {
     let mut store = FakeStore::with_shop();
     store.create(DATABASE, &[]);
