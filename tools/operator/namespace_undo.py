@@ -6,6 +6,7 @@ import json
 import secrets
 import subprocess
 import time
+from functools import partial
 from pathlib import Path
 
 import gateway
@@ -14,7 +15,7 @@ from kube_workload import ApiServer
 from namespace_shop import POLL_S, SETTLE_S, Shop, define_widgets
 from processes import Outcome, append, begin, finish
 from recoverable import Recoverable
-from waiting import Violation, until
+from waiting import Violation, eventually, until
 
 SIZES = (20, 5000)
 # The time that the controllers get to do harm.
@@ -93,7 +94,8 @@ class Accident:
         self.expected_of_neighbour = contents(self.neighbour)
 
     def revision(self) -> int:
-        return int(gateway.call(self.cluster.client(0), "kv/range", {"key": gateway.encode("/")})["header"]["revision"])
+        read = partial(gateway.call, self.cluster.client(0), "kv/range", {"key": gateway.encode("/")})
+        return int(eventually("the member serves", read)["header"]["revision"])
 
     def undo(self, *flags: str) -> Outcome:
         command = ["undo", "/registry/", f"--namespace={self.shop.name}", f"--since={self.since}", "--yes", *flags]

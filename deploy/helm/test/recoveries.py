@@ -23,7 +23,9 @@ def install(release: Release) -> None:
     create_tls_secret(release)
     backup = {"to": "s3://backups/prod", "s3": {"existingSecret": "s3"}, "keySecret": {"name": "backup", "key": "key"}}
     tls = {"client": {"existingSecret": "tls", "requireCertificate": True}}
-    release.install(QUICK | {"backup": backup, "tls": tls, "auth": {"enabled": True}})
+    # Each command logs in. At the default cost, that can take all of its time on a busy machine.
+    settings = QUICK["settings"] | {"bcrypt-cost": 4}
+    release.install({"settings": settings, "backup": backup, "tls": tls, "auth": {"enabled": True}})
     release.login = [f"--user=root:{release.secret(f'{NAME}-root', 'password')}"]
     release.settle(3)
 
