@@ -5,6 +5,7 @@ mod guards;
 mod interruptions;
 mod plans;
 mod room;
+mod roots;
 
 use std::path::{Path, PathBuf};
 
