@@ -514,7 +514,8 @@ impl Node {
             command: self.internal_entry(context, content.into()),
             deadline,
         });
-        let proposals = proposals.collect();
+        let mut proposals = proposals.collect();
+        self.writes.drop_repetitions(&mut proposals);
         self.propose(context, proposals);
     }
 

@@ -14,7 +14,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use kvorum_model::{Command, Content, LogEntry};
 use kvorum_raft::{Index, MemberId, Micros, RefuseReason, Term, Token};
-use rustc_hash::FxHashMap;
+use rustc_hash::{FxHashMap, FxHashSet};
 
 use crate::interface::{Proposal, WriteFailure};
 use crate::node::{Context, Node};
@@ -97,13 +97,31 @@ impl Writes {
 
     /// Whether a proposal of this member's own waits for the log, or is in it and not yet applied.
     pub(crate) fn has_internal(&self) -> bool {
-        let gathered = self.gathered.iter().flat_map(|gathered| match gathered {
+        let in_log = self.in_log.iter().flat_map(|batch| &batch.proposals);
+        let mut proposals = self.held.iter().chain(self.gathered_here()).chain(in_log);
+        proposals.any(|proposal| proposal.seq & Node::INTERNAL != 0)
+    }
+
+    /// Removes the member's own proposals whose earlier attempt still waits for the log. Timers repeat them, so they could
+    /// otherwise arrive faster than a slow disk takes them, and crowd out the clients.
+    pub(crate) fn drop_repetitions(&self, proposals: &mut Vec<Proposal>) {
+        if proposals.is_empty() {
+            return;
+        }
+        let without_time = |proposal: &Proposal| stamped(proposal.command.clone(), 0);
+        let own = self
+            .gathered_here()
+            .filter(|proposal| proposal.seq & Node::INTERNAL != 0);
+        let waiting: FxHashSet<Bytes> = own.map(without_time).collect();
+        proposals.retain(|proposal| !waiting.contains(&without_time(proposal)));
+    }
+
+    /// The gathered proposals that no other member has forwarded.
+    fn gathered_here(&self) -> impl Iterator<Item = &Proposal> {
+        self.gathered.iter().flat_map(|gathered| match gathered {
             Gathered::Local(proposals) => proposals.as_slice(),
             Gathered::Peer { .. } => &[],
-        });
-        let in_log = self.in_log.iter().flat_map(|batch| &batch.proposals);
-        let mut proposals = self.held.iter().chain(gathered).chain(in_log);
-        proposals.any(|proposal| proposal.seq & Node::INTERNAL != 0)
+        })
     }
 
     /// FW6: forgets a forward that still waits for the log, as if a connection had lost it.

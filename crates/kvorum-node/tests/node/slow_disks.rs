@@ -1,4 +1,4 @@
-//! A leader whose disk is slower than those of its followers (TR4).
+//! A leader with a slow disk.
 
 use crate::cluster::{Cluster, SECOND};
 
@@ -25,4 +25,21 @@ fn leader_stays_if_the_other_disks_are_slow_too() {
 #[test]
 fn leader_hands_over_to_much_faster_disks() {
     assert_eq!(handovers([900, 50, 50]), 1);
+}
+
+#[test]
+fn end_of_a_lease_waits_for_the_log_only_once() {
+    let mut cluster = Cluster::new();
+    let leader = cluster.leader();
+    cluster.grant();
+    let before = cluster.members[leader].node.raft().commit();
+    for member in &mut cluster.members {
+        member.write_time = 17 * SECOND;
+    }
+    cluster.pass(200 * SECOND);
+
+    // Two attempts occupy the log, and one of the later four waits for it.
+    let node = &cluster.members[leader].node;
+    assert_eq!(node.status().leases, 0);
+    assert_eq!(node.raft().commit() - before, 3);
 }
