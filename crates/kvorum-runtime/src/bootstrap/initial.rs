@@ -8,6 +8,7 @@ use kvorum_options::MemberOptions;
 
 use super::context::StartContext;
 use super::restore::{self, Backup, RestoreOptions, RestoreReport, Source};
+use crate::directory::advice::{Loss, way_back};
 use crate::directory::identity::{Identity, configured_member_id, configured_token_hash};
 use crate::directory::others;
 use crate::ending::StartError;
@@ -123,14 +124,11 @@ pub(super) fn ask_peers(
         match answer {
             Ok(peer) => level = level.max(Some(peer.feature_level)),
             Err(status) if forbids(&mut beginning, &status, &address, identity.member) => {
-                let advice = match Ground::against(identity.member, &status) == Ground::OtherFounders {
-                    true if options.etcd.identity.is_some() => {
-                        "; if this member was added to a running cluster, set --initial-cluster-state=existing"
-                    }
-                    true => "; if this member was added to a running cluster, start it with --join",
-                    false => "",
-                };
-                return Err(StartError::Refused(format!("{}{advice}", status.message())));
+                let mut why = status.message().to_owned();
+                if Ground::against(identity.member, &status) == Ground::OtherFounders {
+                    why += &advice_for_other_cluster(options);
+                }
+                return Err(StartError::Refused(why));
             }
             Err(status) => tracing::debug!(
                 address,
@@ -140,4 +138,16 @@ pub(super) fn ask_peers(
         }
     }
     Ok(level.unwrap_or(FEATURE_LEVEL))
+}
+
+/// The flags may be right: a migrated or restored cluster does not recognise a member by the flags of its bootstrap.
+fn advice_for_other_cluster(options: &MemberOptions) -> String {
+    let join = match options.etcd.identity {
+        Some(_) => "set --initial-cluster-state=existing",
+        None => "start it with --join",
+    };
+    format!(
+        "; if this member was added to a running cluster, {join}; it may also have lost its data: {}",
+        way_back(options, Loss::Identity)
+    )
 }

@@ -88,7 +88,23 @@ pub(super) fn unfinished(places: &Places) -> Option<(PathBuf, Layout)> {
 }
 
 pub(super) fn resume(places: &Places) -> io::Result<()> {
+    if places.has_identity() {
+        // A place that stays holds no data, so it must not stop the member.
+        let _ = remove_vacant_place(&places.data);
+    }
     unfinished(places).map_or(Ok(()), |(aside, layout)| move_parts(&places.with(layout), &aside))
+}
+
+/// Removes the destination of an attempt that was interrupted before its commit, because it would pass for kept data.
+fn remove_vacant_place(dir: &Path) -> io::Result<()> {
+    let place = next_place(dir);
+    if !place.exists() {
+        return Ok(());
+    }
+    for copy in entries_named(&place, |name| name.starts_with(moving(Layout::BelowMember)))? {
+        remove_file(&copy)?;
+    }
+    remove_if_empty(&place)
 }
 
 fn move_parts(places: &Places, aside: &Path) -> io::Result<()> {

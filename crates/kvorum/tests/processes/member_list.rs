@@ -92,6 +92,11 @@ async fn late_initial_member_gets_its_listed_id_only_once() {
         let refused = Ran::of(as_etcd(&cluster, 2, state)).await;
         assert!(refused.stderr.contains("kvorum member replace n2"), "{refused:?}");
     }
+
+    // After a migration or a restore, even the unchanged flags describe another cluster.
+    let mut stranger = as_etcd(&cluster, 2, "new");
+    stranger.arg("--initial-cluster-token=other");
+    Ran::of(stranger).await.failed(1, &["kvorum member replace n2"]);
 }
 
 /// The follower cannot tell whether the joiner has acknowledged writes of the leader, and has lost them since.
@@ -132,6 +137,8 @@ async fn member_that_is_added_again_joins_and_keeps_one_copy() {
     start_as_etcd(&mut cluster, 2, "new");
     let others = format!("--endpoints={}", cluster.endpoints(0)[..2].join(","));
     let mut id = takes_part(&mut cluster.members[2]).await;
+    // An interrupted attempt leaves this, which must not count as the first copy.
+    std::fs::create_dir(cluster.members[2].data_dir.join("set-aside-1")).unwrap();
     for _ in 0..2 {
         cluster.converge().await;
         cluster.members[2].terminate();
