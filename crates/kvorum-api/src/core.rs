@@ -32,7 +32,7 @@ pub use kvorum_options::WIRE_OVERHEAD_BYTES;
 use kvorum_options::{InitialMember, MemberOptions};
 use kvorum_port::http::Phase;
 use kvorum_proto::etcdserverpb::ResponseHeader;
-use kvorum_proto::refused;
+use kvorum_proto::{Outcome, refused};
 use tokio::sync::watch;
 use tonic::{Response, Status};
 
@@ -44,15 +44,16 @@ use self::quota::{Applicant, NearLimit};
 use self::report::Reporter;
 use self::site::AskSites;
 use self::standby::AskSource;
+use self::turns::Turns;
 use crate::activity::{BackupReport, trace};
 use crate::audit::Audit;
 use crate::auth::jwt::Jwt;
 use crate::context::Context;
 use crate::errors::{ReadError, WriteError, no_room_for_deletion, not_by_learner};
 use crate::memory::write_budget::WriteBudget;
-use crate::memory::write_queue::Turn;
 use crate::methods::rpc::Rpc;
 use crate::metrics::{Metrics, SLOW_READ_INDEX};
+use crate::replica::admission::Admission;
 use crate::replica::handle::ReplicaHandle;
 use crate::replica::watching::WatchHandle;
 use crate::space::advice::Refusal;
@@ -232,11 +233,11 @@ impl Core {
         let turns = if cost.needs_turn() && sized.encoded_len() <= limits.request_bytes_max {
             Box::pin(self.turns(context, cost, limits.request_bytes_max)).await?
         } else {
-            Vec::new()
+            Turns::default()
         };
 
         // The room is checked after the turn, because the writes ahead may have taken it.
-        let _claim = match command
+        let claim = match command
             .needs_space()
             .then(|| self.admit_at_once(cost.stored_bytes))
         {
@@ -256,6 +257,11 @@ impl Core {
             }
         };
 
+        let mut admission = Admission {
+            handle: &self.handle,
+            claim,
+            turn: turns.costly,
+        };
         let (session, deadline) = (context.session, context.deadline);
         let mut result = self
             .handle
@@ -288,7 +294,18 @@ impl Core {
             self.metrics.proposals_failed.add_one();
         }
         if result.is_ok() {
-            turns.into_iter().for_each(Turn::applied);
+            if let Some(turn) = turns.large {
+                turn.applied();
+            }
+            if let Some(turn) = admission.turn.take() {
+                turn.applied();
+            }
+        }
+        if !result
+            .as_ref()
+            .is_err_and(|error| error.outcome() == Outcome::Unknown)
+        {
+            admission.end();
         }
         result
     }

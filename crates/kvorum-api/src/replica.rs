@@ -1,5 +1,6 @@
 //! The way to the replica and back: requests, waiting callers, the local state and watch events.
 
+pub(crate) mod admission;
 pub mod cancellation;
 pub mod demotion;
 pub mod handle;

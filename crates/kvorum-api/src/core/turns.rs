@@ -28,6 +28,13 @@ impl Cost {
     }
 }
 
+/// The places of a write in the two queues. They are boxed, so that the future of a put stays small.
+#[derive(Default)]
+pub(super) struct Turns {
+    pub large: Option<Box<Turn>>,
+    pub costly: Option<Box<Turn>>,
+}
+
 impl Core {
     #[inline]
     pub(super) fn cost_of(&self, command: &Command, request_bytes: usize) -> Cost {
@@ -40,7 +47,7 @@ impl Core {
         Cost {
             bytes,
             stored_bytes: (bytes + RECORD_OVERHEAD_BYTES * records.max(1)) as u64,
-            visits: visits(command, |range| self.keys_in(range)),
+            visits: visits(command, |range| self.keys_in(range), |key| self.value_bytes(key)),
         }
     }
 
@@ -48,10 +55,14 @@ impl Core {
     #[inline]
     pub(super) fn copied_bytes(&self, put: &PutRequest) -> usize {
         if put.ignore_value {
-            self.handle.state().value_bytes(&put.key).unwrap_or(0)
+            self.value_bytes(&put.key)
         } else {
             0
         }
+    }
+
+    fn value_bytes(&self, key: &[u8]) -> usize {
+        self.handle.state().value_bytes(key).unwrap_or(0)
     }
 
     fn keys_in(&self, range: &KeyRange) -> u64 {
@@ -68,24 +79,21 @@ impl Core {
         context: &Context,
         cost: Cost,
         request_bytes_max: usize,
-    ) -> Result<Vec<Turn<'_>>, WriteError> {
+    ) -> Result<Turns, WriteError> {
         let refusal = |why| match why {
             NoTurn::Late if self.handle.leader() == 0 => WriteError::NoLeader,
             NoTurn::Late | NoTurn::Full => WriteError::Overloaded,
         };
-        let mut turns = Vec::new();
+        let mut turns = Turns::default();
         if cost.bytes > BYPASS_BYTES_MAX {
             // The copied values may exceed the whole queue.
             let bytes = cost.bytes.min(request_bytes_max);
-            turns.push(self.writes.turn(bytes, context.deadline).await.map_err(refusal)?);
+            let turn = self.writes.turn(bytes, context.deadline).await;
+            turns.large = Some(Box::new(turn.map_err(refusal)?));
         }
         if cost.visits > BYPASS_VISITS_MAX {
-            turns.push(
-                self.writes
-                    .turn_to_visit(cost.visits, context.deadline)
-                    .await
-                    .map_err(refusal)?,
-            );
+            let turn = self.writes.turn_to_visit(cost.visits, context.deadline).await;
+            turns.costly = Some(Box::new(turn.map_err(refusal)?));
         }
         Ok(turns)
     }

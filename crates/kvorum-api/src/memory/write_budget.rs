@@ -100,13 +100,13 @@ impl WriteBudget {
     }
 
     /// Waits until a large write of the present request may be proposed.
-    pub(crate) async fn turn(&self, bytes: usize, deadline: Instant) -> Result<Turn<'_>, NoTurn> {
+    pub(crate) async fn turn(&self, bytes: usize, deadline: Instant) -> Result<Turn, NoTurn> {
         let turn = self.0.queue.turn(trace::connection(), bytes, deadline).await;
         turn.inspect_err(|_| self.0.refused.add_one())
     }
 
     /// Waits until a write of the present request that visits so many keys may be proposed.
-    pub(crate) async fn turn_to_visit(&self, visits: u64, deadline: Instant) -> Result<Turn<'_>, NoTurn> {
+    pub(crate) async fn turn_to_visit(&self, visits: u64, deadline: Instant) -> Result<Turn, NoTurn> {
         let turn = self
             .0
             .costly

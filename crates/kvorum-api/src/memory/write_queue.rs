@@ -9,7 +9,7 @@ mod schedule;
 #[cfg(test)]
 mod tests;
 
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Instant;
 
 use tokio::sync::oneshot;
@@ -30,8 +30,8 @@ pub(crate) fn bytes_for_visits(visits: u64) -> usize {
         .min(WINDOW_BYTES_MAX as u64 / 2) as usize
 }
 
-#[derive(Debug)]
-pub(crate) struct WriteQueue(Mutex<Schedule>);
+#[derive(Clone, Debug)]
+pub(crate) struct WriteQueue(Arc<Mutex<Schedule>>);
 
 /// Why a write got no turn. It was not proposed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,11 +45,11 @@ pub(crate) enum NoTurn {
 impl WriteQueue {
     /// `bytes_max` limits the waiting and the proposed writes together.
     pub fn new(bytes_max: usize) -> WriteQueue {
-        WriteQueue(Mutex::new(Schedule::new(bytes_max)))
+        WriteQueue(Arc::new(Mutex::new(Schedule::new(bytes_max))))
     }
 
     /// Waits until a write may be proposed. The caller keeps the turn until the write is answered.
-    pub async fn turn(&self, connection: usize, bytes: usize, deadline: Instant) -> Result<Turn<'_>, NoTurn> {
+    pub async fn turn(&self, connection: usize, bytes: usize, deadline: Instant) -> Result<Turn, NoTurn> {
         let now = Instant::now();
         let (start, started) = oneshot::channel();
         let ticket = self
@@ -57,7 +57,7 @@ impl WriteQueue {
             .enter(connection, bytes, start)
             .ok_or(NoTurn::Full)?;
         let mut turn = Turn {
-            queue: self,
+            queue: self.clone(),
             ticket,
             started: now,
         };
@@ -81,13 +81,13 @@ impl WriteQueue {
 
 /// The place of a write in the queue, until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Turn<'a> {
-    queue: &'a WriteQueue,
+pub(crate) struct Turn {
+    queue: WriteQueue,
     ticket: Ticket,
     started: Instant,
 }
 
-impl Turn<'_> {
+impl Turn {
     /// Ends the turn of a write that went through the log. Only such a write shows how fast the cluster is.
     pub fn applied(self) {
         let took = self.started.elapsed();
@@ -95,7 +95,7 @@ impl Turn<'_> {
     }
 }
 
-impl Drop for Turn<'_> {
+impl Drop for Turn {
     fn drop(&mut self) {
         self.queue.schedule().leave(self.ticket);
     }

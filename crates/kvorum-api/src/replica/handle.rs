@@ -24,6 +24,7 @@ pub use crate::errors::{ReadError, WriteError};
 #[allow(deprecated)]
 pub use crate::released::StoreFigures;
 use crate::released::slots::HandleSlots;
+use crate::replica::admission::AbandonedWrites;
 use crate::replica::demotion::Demotion;
 use crate::replica::local::LocalState;
 use crate::replica::mailbox::{Admin, Full, Lease, Mailbox, Read, Submit, Write};
@@ -107,6 +108,7 @@ struct Shared {
     node: RwLock<Arc<NodeStatus>>,
     store_metrics: RwLock<(StoreMetrics, StoreUpkeep)>,
     space: Gauge,
+    abandoned: AbandonedWrites,
     noted: Noted,
     damage: RwLock<Option<String>>,
     state: Arc<dyn LocalState>,
@@ -169,6 +171,7 @@ pub fn replica_handle<X: Send + 'static>(
         node: RwLock::new(Arc::new(node)),
         store_metrics: RwLock::new((store_metrics, StoreUpkeep::default())),
         space: Gauge::default(),
+        abandoned: AbandonedWrites::default(),
         noted: Noted::default(),
         damage: RwLock::default(),
         tokens: Tokens::new(options.auth.token_ttl),
@@ -710,6 +713,10 @@ impl ReplicaHandle {
     /// What this member has found out about its links to other sites.
     pub fn site_links(&self) -> &SiteLinks {
         &self.0.site_links
+    }
+
+    pub(super) fn abandoned(&self) -> &AbandonedWrites {
+        &self.0.abandoned
     }
 
     pub(super) fn demotion(&self) -> &Demotion {

@@ -5,6 +5,8 @@ use kvorum_model::{Command, CompareTarget, KeyRange, PutRequest, RequestOp, TxnR
 
 /// Reading or deleting a value costs about as much as comparing the revisions of so many keys.
 const VISITS_PER_VALUE: u64 = 8;
+/// Reading so many bytes of a large value costs about one visit.
+const READ_BYTES_PER_VISIT: usize = 512;
 
 /// One put of a write.
 #[derive(Clone, Copy, Debug)]
@@ -33,26 +35,38 @@ fn each_put_of_txn<'a>(txn: &'a TxnRequest, visit: &mut impl FnMut(&'a PutReques
     }
 }
 
-/// The work for the ranges that a command compares or deletes, in visits of a key. `count` returns the keys in a range.
+/// The work for all that a command compares or deletes, in visits of a key. `count` returns the keys in a range, and
+/// `value_bytes` the size of a key's value.
 #[inline]
-pub(crate) fn visits(command: &Command, count: impl Fn(&KeyRange) -> u64) -> u64 {
+pub(crate) fn visits(
+    command: &Command,
+    count: impl Fn(&KeyRange) -> u64,
+    value_bytes: impl Fn(&[u8]) -> usize,
+) -> u64 {
     let keys = |range: &KeyRange| if range.is_point() { 0 } else { count(range) };
     match command {
         Command::DeleteRange(deletion) => VISITS_PER_VALUE * keys(&deletion.range),
-        Command::Txn(txn) => visits_of_txn(txn, &keys),
+        Command::Txn(txn) => visits_of_txn(txn, &keys, &value_bytes),
         _ => 0,
     }
 }
 
-fn visits_of_txn(txn: &TxnRequest, keys: &impl Fn(&KeyRange) -> u64) -> u64 {
+fn visits_of_txn(
+    txn: &TxnRequest,
+    keys: &impl Fn(&KeyRange) -> u64,
+    value_bytes: &impl Fn(&[u8]) -> usize,
+) -> u64 {
     let compared = txn.compare.iter().map(|compare| match compare.target {
         CompareTarget::LiveKeys(_) => 0,
+        CompareTarget::Value(_) if compare.range.is_point() => {
+            (value_bytes(&compare.range.key) / READ_BYTES_PER_VISIT) as u64
+        }
         CompareTarget::Value(_) => VISITS_PER_VALUE * keys(&compare.range),
         _ => keys(&compare.range),
     });
     let of_op = |op: &RequestOp| match op {
         RequestOp::DeleteRange(deletion) => VISITS_PER_VALUE * keys(&deletion.range),
-        RequestOp::Txn(nested) => visits_of_txn(nested, keys),
+        RequestOp::Txn(nested) => visits_of_txn(nested, keys, value_bytes),
         // The applier leaves long reads to the member that answers.
         RequestOp::Range(_) | RequestOp::Put(_) => 0,
     };
@@ -86,7 +100,21 @@ mod tests {
                 failure: vec![RequestOp::Txn(nested)],
                 ..TxnRequest::default()
             };
-            assert_eq!(visits(&Command::Txn(txn), |_| 100), expected);
+            assert_eq!(visits(&Command::Txn(txn), |_| 100, |_| 1 << 20), expected);
         }
+    }
+
+    #[test]
+    fn compared_value_of_a_single_key_counts_by_its_size() {
+        let txn = Command::Txn(TxnRequest {
+            compare: vec![Compare {
+                range: KeyRange::point("a"),
+                result: CompareResult::NotEqual,
+                target: CompareTarget::Value(Bytes::new()),
+            }],
+            ..TxnRequest::default()
+        });
+        assert_eq!(visits(&txn, |_| 1, |_| 100), 0);
+        assert_eq!(visits(&txn, |_| 1, |_| 1 << 20), 2048);
     }
 }

@@ -62,6 +62,12 @@ impl Gauge {
         }
     }
 
+    /// Ends the writes that have claimed so many bytes.
+    #[inline]
+    pub fn end(&self, bytes: u64) {
+        self.ended_bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
     /// The result of the last search, while space is low.
     pub fn culprits(&self) -> Option<Arc<Culprits>> {
         lock(&self.culprits).clone()
@@ -93,6 +99,11 @@ pub(crate) struct Claim<'a> {
 }
 
 impl Claim<'_> {
+    /// Keeps the space claimed, and returns its size for [`Gauge::end`].
+    pub fn keep(mut self) -> u64 {
+        std::mem::take(&mut self.bytes)
+    }
+
     /// Gives the space back at once, because the write was not proposed.
     pub fn withdraw(mut self) {
         self.gauge
@@ -104,7 +115,7 @@ impl Claim<'_> {
 impl Drop for Claim<'_> {
     #[inline]
     fn drop(&mut self) {
-        self.gauge.ended_bytes.fetch_add(self.bytes, Ordering::Relaxed);
+        self.gauge.end(self.bytes);
     }
 }
 

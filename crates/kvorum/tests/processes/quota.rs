@@ -1,8 +1,11 @@
 //! Only retained data counts against the quota, and a full store refuses the prefix that filled it.
 
+mod abandoned;
 mod setting;
 mod soft;
 
+use kvorum_client::proto::etcd::request_op::Request;
+use kvorum_client::proto::etcd::{PutRequest, RequestOp};
 use kvorum_client::{Client, Error, ErrorKind};
 use serde_json::Value;
 
@@ -24,6 +27,12 @@ async fn kvorum(member: &Member, line: &str) -> String {
     let ran = try_kvorum(member, line).await;
     assert_eq!(ran.code, Some(0), "{line}: {ran:?}");
     ran.stdout
+}
+
+fn put_op(put: PutRequest) -> RequestOp {
+    RequestOp {
+        request: Some(Request::RequestPut(put)),
+    }
 }
 
 /// Puts values of this size until one is refused for space. `{}` in the key is a counter.

@@ -1,7 +1,6 @@
 //! The soft quota refuses the prefix that has filled the store, and serves the others.
 
-use kvorum_client::proto::etcd::request_op::Request;
-use kvorum_client::proto::etcd::{PutRequest, RequestOp, TxnRequest};
+use kvorum_client::proto::etcd::TxnRequest;
 
 use super::*;
 
@@ -19,12 +18,6 @@ async fn start(count: usize, settings: &[&str]) -> Cluster {
 async fn is_stopped(client: &Client, key: &str, words: &str) {
     let error = fill(client, key, STEP_VALUE_BYTES).await;
     assert!(error.to_string().contains(words), "{key}: {error}");
-}
-
-fn put_op(put: PutRequest) -> RequestOp {
-    RequestOp {
-        request: Some(Request::RequestPut(put)),
-    }
 }
 
 async fn compact(client: &Client) {
@@ -120,6 +113,25 @@ async fn large_neighbour_of_a_rewriter_is_served_by_all_members_and_after_a_rest
         client.put("runaway", incompressible(STEP_VALUE_BYTES)).await.ok()
     })
     .await;
+}
+
+/// Each compaction starts a survey, during which the charge for the quota stands still.
+#[tokio::test]
+async fn creator_is_stopped_although_the_surveys_never_pause() {
+    let cluster = start(1, &["--quota-bytes=2560KiB", "--quota-alarm-stays"]).await;
+    let client = cluster.members[0].client();
+    for number in 0..(2560 << 10) / STEP_VALUE_BYTES {
+        compact(&client).await;
+        if let Err(error) = client
+            .put(format!("runaway/{number}"), incompressible(STEP_VALUE_BYTES))
+            .await
+        {
+            assert!(error.to_string().contains("runaway/ holds"), "{error}");
+            client.put("quiet", "v").await.unwrap();
+            return;
+        }
+    }
+    panic!("the creator has reached the quota");
 }
 
 #[tokio::test]
