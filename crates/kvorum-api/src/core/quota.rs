@@ -10,6 +10,7 @@ use kvorum_model::{Alarm, Caller, Command, Error, Revision};
 use super::Core;
 use crate::context::Context;
 use crate::errors::WriteError;
+use crate::memory::write_queue::BYPASS_BYTES_MAX;
 use crate::space::advice::Refusal;
 use crate::space::gauge::Claim;
 use crate::space::{Fill, Limits};
@@ -17,6 +18,8 @@ use crate::space::{Fill, Limits};
 /// A write waits at most this long for a measurement, a search, or the survey that finds the garbage of a compaction.
 const PATIENCE: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// During a survey, large writes wait once the store may exceed its quota by this part: one in so many bytes.
+const UNSURVEYED_PART: u64 = 10;
 
 /// Why a write was not admitted. The released [`WriteError`] has no place for the reasons of the soft quota.
 pub(super) enum NoRoom {
@@ -56,6 +59,15 @@ pub(super) struct Room {
     pub unmeasured_bytes: u64,
     charged_bytes: u64,
     surveyed_compaction: Option<Revision>,
+}
+
+impl Room {
+    /// Whether a large write would take the store well beyond its quota, unless the running survey finds garbage.
+    fn depends_on_survey(&self, bytes: u64) -> bool {
+        let at_most = self.fill.used_bytes + self.unmeasured_bytes + bytes;
+        let tolerated = self.limits.quota_bytes / UNSURVEYED_PART;
+        bytes > BYPASS_BYTES_MAX as u64 && self.limits.is_full_at(at_most.saturating_sub(tolerated))
+    }
 }
 
 /// The result of one look at the room.
@@ -127,6 +139,10 @@ impl Core {
             };
             let waited = began.elapsed();
             let decision = match self.check_quota(&room, write.bytes, compacted) {
+                // The charge stands still during a survey. Garbage is no reason for a refusal, so the write is only delayed.
+                Decision::Admit if waited < patience && room.depends_on_survey(write.bytes) => {
+                    Decision::Wait(WriteError::Overloaded)
+                }
                 Decision::Admit => soft_quota.decide(&room, waited),
                 other => other,
             };
@@ -193,5 +209,31 @@ impl Core {
                 tracing::warn!("cannot raise the NOSPACE alarm: {error}");
             }
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn large_write_waits_for_a_survey_from_a_tenth_above_the_quota() {
+        let room = |quota_bytes, used_bytes| Room {
+            limits: Limits {
+                quota_bytes,
+                soft_quota_bytes: 0,
+            },
+            fill: Fill {
+                used_bytes,
+                ..Fill::default()
+            },
+            unmeasured_bytes: 40_000,
+            charged_bytes: 900_000,
+            surveyed_compaction: Some(0),
+        };
+        assert!(!room(1_000_000, 1_050_000).depends_on_survey(9_999));
+        assert!(room(1_000_000, 1_050_000).depends_on_survey(10_000));
+        assert!(!room(1_000_000, 1_500_000).depends_on_survey(100));
+        assert!(!room(0, 1_500_000).depends_on_survey(10_000));
     }
 }
