@@ -54,7 +54,7 @@ pub async fn advice(args: &ClientArgs) -> Option<String> {
     };
     Some(format!(
         "the largest prefixes{whose}: {}; if `kvorum status` reports a full disk, free space on it, otherwise {cure}; \
-         or raise the quota (see `kvorum settings`); an alarm in `kvorum alarm list` then needs `kvorum alarm disarm`",
+         or raise the quotas (see `kvorum settings`); an alarm in `kvorum alarm list` then needs `kvorum alarm disarm`",
         largest.join(", ")
     ))
 }

@@ -64,13 +64,16 @@ pub(super) fn ignored_quota(report: &MemberReport) -> Option<Finding> {
             format!("The cluster's setting of {} counts.", rounded_size(cluster)),
             "Run `kvorum settings unset quota`, so that the flags of the members count; or give both the same size.",
         ),
-        None if (1..=quotas.soft_quota_bytes).contains(&own) => (
+        _ if (1..=quotas.soft_quota_bytes).contains(&report.quota_bytes) => (
             format!(
                 "The soft quota of {} has no effect on {}.",
                 rounded_size(quotas.soft_quota_bytes),
                 name(report)
             ),
-            format!("The member's quota of {} is reached first.", rounded_size(own)),
+            format!(
+                "The quota of {} is reached first.",
+                rounded_size(report.quota_bytes)
+            ),
             "Raise the quota, or lower the soft quota to four fifths of it.",
         ),
         _ => return None,

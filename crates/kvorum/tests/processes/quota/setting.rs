@@ -60,4 +60,8 @@ async fn harmful_sizes_are_refused_or_confirmed_and_the_flag_can_count_again() {
             .contains("8MiB (the flag")
     );
     member.client().put("k", "v").await.unwrap();
+
+    kvorum(member, "settings set quota 9MiB").await;
+    kvorum(member, "settings set soft-quota 9MiB").await;
+    finding(member, "quota-ignored", "is reached first").await;
 }
