@@ -206,15 +206,29 @@ class InitialData(Procedure):
         self.victim.expect(SAVED)
 
 
-class RecoverStopped(Procedure):
+class Recover(Procedure):
+    kept = LATEST
+    identity: Path
+
+    def prepare_cluster(self, cluster: list[Machine]) -> None:
+        self.save_snapshot_of(cluster)
+        self.victim.write(LATEST)
+        below_member = self.victim.data_dir / "member/kvorum/identity"
+        self.identity = below_member if below_member.exists() else self.victim.data_dir / "identity"
+
+    def check(self) -> None:
+        super().check()
+        if not self.identity.exists():
+            raise Violation(f"the recovery has moved the root away from {self.identity.parent}")
+
+
+class RecoverStopped(Recover):
     """The member is stopped, so the command moves the files."""
 
     is_command = True
-    kept = LATEST
 
     def prepare(self) -> None:
-        self.save_snapshot_of(self.alone)
-        self.victim.write(LATEST)
+        self.prepare_cluster(self.alone)
         self.victim.configure(initial_cluster(self.alone))
 
     def attempt(self) -> None:
@@ -224,18 +238,16 @@ class RecoverStopped(Procedure):
         self.victim.serve(initial_cluster(self.alone))
 
 
-class RecoverHost(Procedure):
+class RecoverHost(Recover):
     """The command runs beside the member, which moves the files."""
 
-    kept = LATEST
     command: Process | None = None
 
     def host(self) -> Machine:
         return self.victim
 
     def prepare(self) -> None:
-        self.save_snapshot_of(self.pair)
-        self.victim.write(LATEST)
+        self.prepare_cluster(self.pair)
 
     def begin(self) -> None:
         if self.command:

@@ -56,7 +56,7 @@ class Trials:
         for point in missed:
             print(f"  not reached again: {point}")
         for refusal, count in self._refusals.items():
-            print(f"  refused safely ({count}): {refusal}")
+            print(f"  refused by the second version ({count}): {refusal}")
         return not self._reported
 
     def _choose(self, points: list[Point]) -> list[Point]:
@@ -129,9 +129,8 @@ class Trials:
         except Violation as violation:
             if isinstance(violation, WrongData) or not self._options.begun_by:
                 raise
-            refusal = self._explain(violation)
+            self._refusals[self._explain(violation)] += 1
             self._finish_with(self._options.begun_by)
-            self._refusals[refusal] += 1
         self._procedure.check()
 
     def _finish_with(self, program: Path) -> None:
