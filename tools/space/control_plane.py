@@ -44,7 +44,7 @@ def await_recovery(store: Store, api: KubeApi, name: str) -> None:
 
 def check(plan: Plan) -> str:
     # The API server keeps the objects in memory, and must fill the store between its compactions.
-    soft_quota_bytes = plan.soft_quota_bytes // 8
+    soft_quota_bytes = plan.soft_quota_bytes // 32
     with Store(plan, soft_quota_bytes * 5 // 4) as store:
         store.set_soft_quota(soft_quota_bytes)
         servers = ",".join(f"http://{store.client(n)}" for n in range(store.size))

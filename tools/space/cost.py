@@ -6,6 +6,7 @@ from dataclasses import dataclass
 
 from counted import Counted
 from store import Plan, Store, expect
+from waiting import PATIENCE_S, until
 
 EXTRA_SHARE_MAX = 0.01
 ROUNDS = 5
@@ -31,6 +32,8 @@ def measure(plan: Plan, soft_quota_bytes: int) -> Cost:
     with CountedStore(plan, quota_bytes=0, size=1) as member:
         member.set_soft_quota(soft_quota_bytes)
         member.control("--instr=on")
+        # Valgrind translates all code again, so the first load is slow, and can even fail to connect.
+        until("the member takes the load", lambda: member.kvorum(*LOAD.split()).succeeded, PATIENCE_S)
         time.sleep(IDLE_S)
         _, began = member.take()
         time.sleep(IDLE_S * max(3, plan.seconds // IDLE_S))

@@ -9,9 +9,11 @@ from functools import partial
 
 from gateway import call, encode, get, metrics
 from store import FILL_PATIENCE_S, Application, Plan, Store, expect
-from waiting import until
+from waiting import eventually, until
 
 VALUE = encode(os.urandom(500_000))
+# Each tenth value of the quiet application is so large that it waits in one queue with those of the runaways.
+QUIET_VALUES = [encode(os.urandom(size)) for size in [20_000] + 9 * [1500]]
 TIMEOUT_S = 30
 EXCESS_PERCENT_MAX = 3
 WARNING_DELAY_S_MAX = 15
@@ -70,10 +72,11 @@ class Balancer:
             member = self.store.client(self.serving[number % len(self.serving)])
             lease = call(member, "lease/grant", {"TTL": 60}, TIMEOUT_S)["ID"]
             call(member, "kv/put", {"key": encode(f"/apps/quiet/{number}"), "lease": lease}, TIMEOUT_S)
-            call(member, "kv/put", {"key": encode("/apps/quiet/state"), "value": VALUE[:2000]}, TIMEOUT_S)
+            value = QUIET_VALUES[number % len(QUIET_VALUES)]
+            call(member, "kv/put", {"key": encode("/apps/quiet/state"), "value": value}, TIMEOUT_S)
 
     def restart_follower(self) -> None:
-        leader = self.store.leader()
+        leader = eventually("the leader is known", self.store.leader)
         follower = next(n for n in self.serving if self.store.client(n) != leader)
         with self.in_use:
             self.serving.remove(follower)
@@ -93,8 +96,8 @@ def check(load: Load, has_quota: bool, plan: Plan) -> str:
         store.set_soft_quota(plan.soft_quota_bytes)
         observer = Observer(store, plan.soft_quota_bytes)
         balancer = Balancer(store)
-        running.enter_context(Application(observer.look, pause_s=0.5))
-        quiet = running.enter_context(Application(balancer.write, pause_s=0.2))
+        running.enter_context(Application(observer.look, pause_s=1))
+        quiet = running.enter_context(Application(balancer.write, pause_s=0.5))
         runaways = [Application(partial(put_large, store, key), callers=load.callers) for key in load.keys]
         for runaway in runaways:
             running.enter_context(runaway)

@@ -16,7 +16,9 @@ from waiting import NotYet, Violation
 
 FILL_PATIENCE_S = 900
 # Without a pause, callers that are refused would take the processor from the members.
-RETRIES_PER_S = 5
+RETRIES_PER_S = 2
+# After any other error they come back soon, so that a flood is still in flight when the store reaches its step.
+FAILURE_PAUSE_S = 1
 
 
 @dataclass(frozen=True)
@@ -84,8 +86,9 @@ class Application:
                 self.successes += 1
             except (NotYet, ApiError, OSError) as error:
                 self.errors[str(error)] += 1
-                self.was_refused |= "database space exceeded" in str(error)
-                self._stopped.wait(self._callers / RETRIES_PER_S)
+                is_refused = "database space exceeded" in str(error)
+                self.was_refused |= is_refused
+                self._stopped.wait(self._callers / RETRIES_PER_S if is_refused else FAILURE_PAUSE_S)
 
     def expect_no_failure(self) -> None:
         expect(self.successes and not self.errors, f"the quiet application has failed: {self.errors.most_common(3)}")
