@@ -7,6 +7,7 @@
 mod advice;
 mod founded_file;
 mod inquiry;
+mod owner_request;
 mod questions;
 mod rejoin;
 pub(super) mod volume;
@@ -22,6 +23,7 @@ use kvorum_node::start::{
 use kvorum_options::MemberOptions;
 
 use self::inquiry::Inquiry;
+use self::owner_request::OwnerRequest;
 use self::volume::Volume;
 use super::context::StartContext;
 use super::discovery::Discovery;
@@ -66,6 +68,7 @@ pub(super) struct Waiting<'a, 'c> {
     witnesses: Vec<Peer>,
     /// The last answer of the backup location, and when it came.
     backup: Option<(Backup, Instant)>,
+    owner_request: Option<OwnerRequest>,
     /// The ID that a new data directory gets.
     incarnation: u128,
     /// Since when only silent peers keep the member from bootstrapping.
@@ -98,6 +101,7 @@ impl<'a, 'c> Waiting<'a, 'c> {
             inquiry: None,
             witnesses: Vec::new(),
             backup: None,
+            owner_request: None,
             incarnation: incarnation()?,
             grace_since: Instant::now(),
         })

@@ -7,6 +7,7 @@ use kvorum_options::MemberOptions;
 use kvorum_proto::current::SurveyRequest;
 
 use super::inquiry::Inquiry;
+use super::owner_request::OwnerRequest;
 use super::volume::Volume;
 use super::{GRACE, Waiting};
 use crate::bootstrap::{initial, standby};
@@ -16,7 +17,7 @@ use crate::peers::dial::await_names;
 
 /// How long to listen for callers, unless `listen_before_founding` says so.
 const LISTENING: Duration = Duration::from_secs(3);
-/// How long the backup location may take to answer, and for how long its answer counts.
+/// How long one round waits for the backup location, and for how long its answer counts.
 const BACKUP_PATIENCE: Duration = Duration::from_secs(5);
 
 impl Waiting<'_, '_> {
@@ -117,32 +118,28 @@ impl Waiting<'_, '_> {
             Some((backup, _)) => backup,
             None => Backup::Unknown,
         };
-        let Some(backup) = crate::backup::configure(options)? else {
-            return Ok(Backup::NotFound);
+        let request = match self.owner_request.take().filter(OwnerRequest::is_open) {
+            Some(request) => request,
+            None => match crate::backup::configure(options)? {
+                Some(backup) => OwnerRequest::send(backup.location).map_err(StartError::other)?,
+                None => return Ok(Backup::NotFound),
+            },
         };
-        let location = backup.location.clone();
-        // The runtime would wait for a blocking task when it ends, so a location that hangs gets a thread of its own.
-        let (sender, answer) = tokio::sync::oneshot::channel();
-        let asking = std::thread::Builder::new().name("backup-owner".into());
-        asking
-            .spawn(move || drop(sender.send(backup.location.owner())))
-            .map_err(StartError::other)?;
-        let answer = async { tokio::time::timeout(BACKUP_PATIENCE, answer).await };
-        let owner = match self.context.unless_stopped(answer)? {
-            Ok(Ok(owner)) => owner.map_err(|error| error.to_string()),
-            _ => Err(format!("no answer within {BACKUP_PATIENCE:?}")),
-        };
+        let request = self.owner_request.insert(request);
+        let owner = self
+            .context
+            .unless_stopped(request.answer_within(BACKUP_PATIENCE))?;
+        let is_busy = request.location.is_busy();
+        // A finished request would keep its connections.
+        self.owner_request.take_if(|request| !request.is_open());
+
         let found = match (owner, earlier) {
             (Ok(owner), _) => owner.map_or(Backup::NotFound, Backup::Of),
-            (Err(_), Backup::Unreadable) if location.is_busy() => Backup::Busy,
+            (Err(_), Backup::Unreadable) if is_busy => Backup::Busy,
             (Err(_), Backup::Of(_) | Backup::Unreadable | Backup::Busy) => earlier,
             (Err(why), Backup::Unknown | Backup::NotFound) => {
                 tracing::warn!("cannot tell whether {} holds a backup: {why}", options.backup.to);
-                if location.is_busy() {
-                    Backup::Busy
-                } else {
-                    Backup::Unreadable
-                }
+                if is_busy { Backup::Busy } else { Backup::Unreadable }
             }
         };
         self.backup = Some((found, Instant::now()));

@@ -54,8 +54,8 @@ async fn survivor_without_the_backup_setting_warns_of_the_backup_of_its_peers() 
     recovers(&cluster.members[1], "--dry-run", &["revision 3 from the backup"]).await;
 }
 
-#[tokio::test]
-async fn unreadable_backup_is_named_and_a_mistaken_bootstrap_is_undone() {
+/// Stopped members that know of their former cluster only through its backup.
+async fn with_only_a_backup() -> Cluster {
     let mut cluster = running(2, Formation::Discover).await;
     kill(&mut cluster.members).await;
     lose_disks(&cluster.members);
@@ -64,6 +64,28 @@ async fn unreadable_backup_is_named_and_a_mistaken_bootstrap_is_undone() {
             .settings
             .retain(|setting| !setting.starts_with("--founded-file"));
     }
+    cluster
+}
+
+#[tokio::test]
+async fn late_answer_of_a_backup_location_counts() {
+    let mut cluster = with_only_a_backup().await;
+    let owner = backup(&cluster).join("kvorum-backup.json");
+    std::fs::remove_file(&owner).unwrap();
+    let made = std::process::Command::new("mkfifo").arg(&owner).status();
+    assert!(made.unwrap().success());
+    restart(&mut cluster.members).await;
+    let host = &cluster.members[0];
+    host.waits_with(&["cannot be read"]).await;
+
+    // This releases the requests that wait for the pipe, but no later ones.
+    std::fs::write(&owner, "").unwrap();
+    host.waits_with(&["holds the backup of cluster"]).await;
+}
+
+#[tokio::test]
+async fn unreadable_backup_is_named_and_a_mistaken_bootstrap_is_undone() {
+    let mut cluster = with_only_a_backup().await;
 
     // Not even root can read a link to itself.
     let location = backup(&cluster);
