@@ -86,6 +86,11 @@ pub(crate) fn fence(options: &MemberOptions) {
     }
 }
 
+/// For data that moves away without its fence. A start on it would otherwise report that `member` was deleted.
+pub(crate) fn forget(data_dir: &Path) -> io::Result<()> {
+    FENCED.remove(data_dir)
+}
+
 /// Removes the fences of a member that gives up its data. They would tell of lost data, or of a migration that is still to finish.
 pub(super) fn lift(places: &Places) -> io::Result<()> {
     let usual = places.default_etcd_wal();

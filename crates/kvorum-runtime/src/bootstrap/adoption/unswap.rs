@@ -128,6 +128,7 @@ impl Unswap {
     fn set_kvorum_aside(&self) -> io::Result<()> {
         let files = &self.files;
         choosing::forget(&files.data)?;
+        fence::forget(&files.data)?;
         // Version 0.3.0 leaves the mark of a conversion in place when it completes the swap.
         if !files.has_member() {
             files.remove_conversion()?;
