@@ -1,9 +1,10 @@
-"""Runs the examples that clients/examples/run has extracted: `test_followers.py KVORUM`.
+"""Runs the examples that clients/examples/run has extracted: `tools/python test_followers.py KVORUM [TEST...]`.
 
 It needs a network of its own, in which it gives three members the addresses of the page. Their users come from
 docs/operations/production.md, because the page says that its examples connect to that cluster.
 """
 
+import contextlib
 import os
 import re
 import signal
@@ -14,10 +15,14 @@ import time
 import unittest
 from pathlib import Path
 
+from hosts import KvorumHosts
+from members import Kvorum
+from namespaces import run
+
 CHECKOUT = Path(__file__).resolve().parents[2]
 TARGET = CHECKOUT / "target"
 KVORUM = sys.argv.pop(1)
-HOSTS = {"a": "10.0.0.1", "b": "10.0.0.2", "c": "10.0.0.3"}
+PORT = 2379
 PATIENCE_S = 60
 PRODUCTION = (CHECKOUT / "docs/operations/production.md").read_text()
 [USERS] = re.findall(r"^cat > users.toml <<END\n(.*?)^END$", PRODUCTION, re.MULTILINE | re.DOTALL)
@@ -28,12 +33,88 @@ def programs(variant):
     classpath = (TARGET / "clients/java/classpath").read_text()
     return {
         "Go": [folder / "main"],
-        "Python": [TARGET / "tools/python-client/bin/python", "-u", folder / "example.py"],
+        "Python": [TARGET / "tools/http-client/bin/python", "-u", folder / "example.py"],
         "Java": ["java", "-XX:TieredStopAtLevel=1", "-cp", classpath, folder / "Example.java"],
         "Node.js": ["node", folder / "example.js"],
         "Rust": [TARGET / "clients/rust/target/debug/examples" / variant],
         "curl": ["bash", folder / "example.sh"],
     }
+
+
+class Local(Kvorum):
+    """Its first member has the address of the examples in plaintext."""
+
+    def prepare(self):
+        super().prepare()
+        self.client_ports[0] = PORT
+
+
+class Production(KvorumHosts):
+    """The members of the page, with certificates."""
+
+    def host(self, n):
+        return f"10.0.0.{n + 1}"
+
+    def prepare(self):
+        super().prepare()
+        run("ip address add 10.0.0.254/24 dev clients")
+        self.client_ports = [PORT] * self.size
+        for n in range(self.size):
+            self.certify("member", self.member_name(n), "--host", self.host(n))
+        for user in re.findall(r"^kvorum cert client (\w+)$", PRODUCTION, re.MULTILINE):
+            self.certify("client", user)
+
+    def command(self, n):
+        certs, name = f"{self.directory}/certs", self.member_name(n)
+        flags = f"""--bcrypt-cost 4 --client-cert-auth --trusted-ca-file {certs}/ca.crt
+            --cert-file {certs}/{name}.crt --key-file {certs}/{name}.key"""
+        return [*super().command(n), *flags.split()]
+
+    def wait_until_ready(self):
+        """The probes need a certificate, so the test waits with its first request instead."""
+
+    def __exit__(self, *_):
+        super().__exit__()
+        for n in range(self.size):
+            run(f"ip link delete clients{n}")
+            run(f"ip link delete peers{n}")
+            run(f"ip netns delete n{n}")
+        run("ip link delete clients")
+        run("ip link delete peers")
+
+
+@contextlib.contextmanager
+def killed(cluster, n):
+    cluster.kill(n)
+    try:
+        yield
+    finally:
+        cluster.start(n)
+
+
+@contextlib.contextmanager
+def frozen(cluster, n):
+    cluster.processes[n].freeze()
+    try:
+        yield
+    finally:
+        cluster.processes[n].send_signal(signal.SIGCONT)
+
+
+@contextlib.contextmanager
+def partitioned(cluster, n):
+    cluster.cut_off(n)
+    try:
+        yield
+    finally:
+        cluster.reconnect(n)
+
+
+@contextlib.contextmanager
+def without_peers(cluster, n):
+    """A partition on loopback, where no link can be cut."""
+    with frozen(cluster, (n + 1) % 3), frozen(cluster, (n + 2) % 3):
+        yield
 
 
 class Examples(unittest.TestCase):
@@ -45,7 +126,7 @@ class Examples(unittest.TestCase):
             "NODE_PATH": str(TARGET / "tools/node-client/node_modules"),
             "SHOP_PASSWORD": "secret",
         }
-        self.connection = ""
+        self.identity = []
 
     def start(self, name, command):
         with open(self.work / f"{name}.log", "a") as log:
@@ -57,88 +138,106 @@ class Examples(unittest.TestCase):
     def output(self, name):
         return (self.work / f"{name}.log").read_text()
 
-    def kvorum(self, arguments):
-        command = [KVORUM, *arguments.split(), *self.connection.split()]
+    def kvorum(self, arguments, members=(0, 1, 2)):
+        endpoints = ",".join(map(self.cluster.client, members))
+        command = [KVORUM, *arguments.split(), f"--endpoints={endpoints}", f"--timeout={PATIENCE_S}s", *self.identity]
         return subprocess.check_output(command, cwd=self.work, env=self.environment, text=True)
 
-    def await_config(self, name, *values):
-        """Waits until the program's newest copy has exactly these values."""
-        deadline = time.monotonic() + PATIENCE_S
-        while True:
-            copies = re.findall("^config:.*", self.output(name), re.MULTILINE)
-            if copies and set(re.findall(r"value-(\w+)", copies[-1])) == set(values):
-                return
-            self.assertLess(time.monotonic(), deadline, f"{name} does not show {values}:\n{self.output(name)}")
+    def await_all(self, names, expectation, condition):
+        """Waits until `condition` holds for each program, and prints the seconds that each needed."""
+        started = time.monotonic()
+        seconds = {}
+        while waiting := [name for name in names if name not in seconds]:
+            elapsed = time.monotonic() - started
+            if elapsed > PATIENCE_S:
+                logs = "".join(f"\n--- {name}\n{self.output(name)[-2000:]}" for name in waiting)
+                self.fail(f"expected that {', '.join(waiting)} would {expectation}{logs}")
+            seconds |= {name: round(elapsed) for name in waiting if condition(name)}
             time.sleep(0.1)
+        print(f"seconds to {expectation}: {seconds}", flush=True)
+
+    def await_config(self, names, *values):
+        """Waits until the newest copy of each program has exactly these values."""
+
+        def shows(name):
+            copies = re.findall("^config:.*", self.output(name), re.MULTILINE)
+            return copies and set(re.findall(r"value-(\w+)", copies[-1])) == set(values)
+
+        self.await_all(names, f"show {' and '.join(values)}", shows)
+
+    def reports(self, name):
+        return self.output(name).count("reading again")
 
     def start_examples(self, variant):
-        self.kvorum("put shop/config/first value-first --timeout 60s")
+        self.kvorum("put shop/config/first value-first")
         running = {}
         for name, command in programs(variant).items():
             # The owner of the last program would make the next transaction fail.
             self.kvorum("put shop/owner nobody")
             self.kvorum("del shop/owner")
             running[name] = self.start(name, command)
-            self.await_config(name, "first")
+            self.await_config([name], "first")
             for text in ["get: hello", "txn: true", "lease: 60", "lock: held"]:
                 self.assertIn(text, self.output(name).lower(), name)
         return running
 
-    def start_member(self, name):
-        peers = ",".join(f"{peer}={host}:2380" for peer, host in HOSTS.items())
-        flags = f"""serve --name {name} --data-dir {name} --initial-cluster {peers} --bcrypt-cost 4
-            --listen-client {HOSTS[name]}:2379 --listen-peer {HOSTS[name]}:2380 --peer-auto-tls --client-cert-auth
-            --cert-file certs/{name}.crt --key-file certs/{name}.key --trusted-ca-file certs/ca.crt"""
-        return self.start(name, [KVORUM, *flags.split()])
-
     def start_cluster(self):
-        for name, host in HOSTS.items():
-            subprocess.run(["ip", "address", "replace", f"{host}/32", "dev", "lo"], check=True)
-            self.kvorum(f"cert member {name} --host {host}")
-        for user in re.findall(r"^kvorum cert client (\w+)$", PRODUCTION, re.MULTILINE):
-            self.kvorum(f"cert client {user}")
-            (self.work / f"{user}.password").write_text("secret\n")
-        members = [self.start_member(name) for name in HOSTS]
-        endpoints = ",".join(f"{host}:2379" for host in HOSTS.values())
-        self.connection = f"--endpoints {endpoints} --cacert certs/ca.crt --cert certs/root.crt --key certs/root.key"
+        self.cluster = self.enterContext(Production(KVORUM))
+        (self.work / "certs").symlink_to(f"{self.cluster.directory}/certs")
+        for certificate in (self.work / "certs").glob("*.crt"):
+            (self.work / f"{certificate.stem}.password").write_text("secret\n")
+        self.identity = ["--cacert=certs/ca.crt", "--cert=certs/root.crt", "--key=certs/root.key"]
         (self.work / "users.toml").write_text(USERS)
         self.kvorum("auth apply users.toml")
-        return members
 
-    def test_copies_follow_puts_and_deletions_in_plaintext(self):
-        self.start("member", [KVORUM, "serve", "--data-dir", "data"])
+    def test_programs_with_one_endpoint_report_its_failure_and_catch_up(self):
+        self.cluster = self.enterContext(Local(KVORUM))
         running = self.start_examples("plain")
         self.kvorum("put shop/config/second value-second")
         self.kvorum("del shop/config/first")
-        for name in running:
-            self.await_config(name, "second")
+        self.await_config(running, "second")
 
-    def test_copies_survive_a_compaction_and_the_loss_of_the_first_endpoint(self):
-        members = self.start_cluster()
+        for fault in (without_peers, frozen, killed):
+            with self.subTest(fault.__name__):
+                before = {name: self.reports(name) for name in running}
+                with fault(self.cluster, 0):
+                    expectation = f"report a member that is {fault.__name__}"
+                    self.await_all(running, expectation, lambda name, before=before: self.reports(name) > before[name])
+                self.kvorum(f"put shop/config/second value-{fault.__name__}")
+                self.await_config(running, fault.__name__)
+
+    def test_programs_with_all_endpoints_survive_failures_and_a_compaction(self):
+        self.start_cluster()
         running = self.start_examples("certified")
+
+        # Some libraries choose their member at random, so each member fails in turn. Going backwards spares the
+        # other programs, which move on to the next member, from meeting each fault three times.
+        for fault in (partitioned, frozen, killed):
+            with self.subTest(fault.__name__):
+                for n in reversed(range(self.cluster.size)):
+                    self.kvorum("get shop/config/first", [(n + 1) % 3])
+                    self.kvorum("get shop/config/first", [(n + 2) % 3])
+                    with fault(self.cluster, n):
+                        value = f"{fault.__name__}{n}"
+                        self.kvorum(f"put shop/config/first value-{value}", self.cluster.others(n))
+                        self.await_config(running, value)
 
         # While the programs are paused, they lose their connections, their logins and the history that they need.
         for process in running.values():
             process.send_signal(signal.SIGSTOP)
-        for member in members:
-            member.kill()
-            member.wait()
-        self.start_member("b")
-        self.start_member("c")
-        self.kvorum("del shop/config/first --timeout 60s")
+        self.cluster.kill_all()
+        self.cluster.start(1)
+        self.cluster.start(2)
+        self.kvorum("del shop/config/first")
         self.kvorum("put shop/config/second value-second")
         revision = self.kvorum("history shop/config/second").split()[0]
         self.kvorum(f"compact {revision}")
         for process in running.values():
             process.send_signal(signal.SIGCONT)
 
-        for name in running:
-            with self.subTest(name):
-                self.await_config(name, "second")
+        self.await_config(running, "second")
         self.kvorum("put shop/config/third value-third")
-        for name in running:
-            with self.subTest(name):
-                self.await_config(name, "second", "third")
+        self.await_config(running, "second", "third")
 
     def test_programs_fail_without_their_certificate(self):
         self.start_cluster()
@@ -150,6 +249,7 @@ class Examples(unittest.TestCase):
                 # Each library has its own words for a handshake that the server has ended.
                 reasons = (
                     "(?i)certificate.*required|deadline exceeded|closed|broken.?pipe|connection reset|no connection"
+                    "|disconnected|EOF occurred"
                 )
                 self.assertRegex(self.output(name), reasons)
 
