@@ -255,18 +255,17 @@ impl Held {
     }
 }
 
-/// A response extension that names the budget in which the body holds memory.
-#[derive(Clone)]
-pub(crate) struct HeldIn(pub(crate) Budget);
+/// A response extension that names the budgets in which the body holds memory.
+#[derive(Clone, Default)]
+pub(crate) struct HeldIn(pub(crate) Vec<Budget>);
 
 /// Keeps the memory reservation of a response, if there is one, until the connection has taken the last byte of the
 /// body.
 pub fn hold(mut response: http::Response<Body>) -> http::Response<Body> {
     match response.extensions_mut().remove::<Held>() {
         Some(held) => {
-            response
-                .extensions_mut()
-                .insert(HeldIn(Budget(held.0.account.clone())));
+            let HeldIn(budgets) = response.extensions_mut().get_or_insert_default();
+            budgets.push(Budget(held.0.account.clone()));
             response.map(|body| Holding::body(body, held))
         }
         None => response,

@@ -80,7 +80,7 @@ pub(super) fn counted(
         if slot.whole_frames.is_some() {
             memory.chunks().holders().add(&slot);
         }
-        if let Some(HeldIn(budget)) = &held_in {
+        for budget in held_in.iter().flat_map(|HeldIn(budgets)| budgets) {
             budget.holders().add(&slot);
         }
         Body::new(Sending {

@@ -11,7 +11,7 @@ use kvorum_model::{
 use kvorum_mvcc::exchange::Contents;
 use kvorum_mvcc::follow::Following;
 use kvorum_mvcc::inspect::Inspector;
-use kvorum_mvcc::site::Feed;
+use kvorum_mvcc::site::{Feed, Position};
 use kvorum_mvcc::{
     AuthState, ClusterState, KeyspaceHash, LeaseRecord, Listing, Measure, Page, ReadError, ReadView, Reader,
     Reserve, SnapshotReader, Store, StoreError, Unread, View,
@@ -253,6 +253,16 @@ pub trait LocalState: Send + Sync {
     fn feed(&self) -> Option<Box<dyn Feed>> {
         None
     }
+
+    /// The position of the last applied entry; cheap.
+    fn position(&self) -> Position {
+        Position::default()
+    }
+
+    /// Whether this state has provably applied the entry at a position.
+    fn has_applied(&self, _position: Position) -> bool {
+        false
+    }
 }
 
 /// Runs `ask` on a new read view of the store. Retries up to twice with a fresh view on `ViewExpired`, which means that
@@ -448,6 +458,14 @@ impl<S: Store> LocalState for Reader<S> {
 
     fn feed(&self) -> Option<Box<dyn Feed>> {
         Some(Box::new(self.view()))
+    }
+
+    fn position(&self) -> Position {
+        self.view().position()
+    }
+
+    fn has_applied(&self, position: Position) -> bool {
+        self.view().has_applied(position)
     }
 }
 

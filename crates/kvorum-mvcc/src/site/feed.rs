@@ -9,7 +9,7 @@ use kvorum_store::Store;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::chain::{Chain, Checkpoint, checkpoints};
-use super::{Card, Position, Role, SiteId, Trail};
+use super::{Card, Position, Role, SiteId};
 use crate::author::Author;
 use crate::exchange::Accounts;
 use crate::features::AUTHORS;
@@ -184,7 +184,7 @@ impl<S: Store> Feed for ReadView<S> {
         };
         let chain = Chain::load(view)?;
         // The chain vouches neither for compacted changes, nor for users and leases. The standby may have their only copy.
-        let has_lost = wish.revision > self.revision() || trail(self).lacks(wish.copied);
+        let has_lost = wish.revision > self.revision() || self.trail().lacks(wish.copied);
         let Some(chain) = chain.filter(|_| page.card.role.is_source() && !has_lost) else {
             return Ok(page);
         };
@@ -215,11 +215,6 @@ impl<S: Store> Feed for ReadView<S> {
         while snapshot.next_frame()?.is_some_and(&mut *send) {}
         Ok(())
     }
-}
-
-fn trail<S: Store>(view: &ReadView<S>) -> Trail {
-    let site = view.cluster().uuid as SiteId;
-    Trail::new(site, view.applied(), view.terms(), view.term_marks())
 }
 
 fn refuse_if_corrupt<S: Store>(view: &ReadView<S>) -> Result<(), Error> {
@@ -259,7 +254,7 @@ fn changes<S: Store>(
     }
     Ok(Some(Changes {
         chain: end.hash,
-        position: trail(view).end(),
+        position: view.position(),
         ..changes
     }))
 }

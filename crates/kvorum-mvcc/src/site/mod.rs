@@ -17,7 +17,6 @@ use kvorum_model::Revision;
 pub use self::feed::{Changes, Feed, Page, Progress, Rest, Wish};
 pub use self::lineage::{Kinship, Lineage, Reign};
 pub use self::position::Position;
-pub(crate) use self::position::Trail;
 use crate::features::SITES_HAVE_OWN_IDS;
 use crate::state::ClusterState;
 

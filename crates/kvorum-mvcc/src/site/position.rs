@@ -1,8 +1,10 @@
 //! A place in the Raft log of a site. It shows whether that site has lost entries since, also those that take no revision.
 
 use kvorum_model::history::{Answer, Claim, Summary, TermMark};
+use kvorum_store::Store;
 
 use super::SiteId;
+use crate::read::ReadView;
 use crate::terms::Terms;
 
 /// An applied entry of a site. The default names none.
@@ -16,6 +18,30 @@ pub struct Position {
     pub term: u64,
     /// The hash of the last [`TermMark`] up to it. Old disks may elect a leader for the same term again.
     pub mark: u64,
+}
+
+impl<S: Store> ReadView<S> {
+    /// The position of the last applied entry; cheap.
+    pub fn position(&self) -> Position {
+        let (_, index) = self.applied();
+        Position {
+            site: self.cluster().uuid as SiteId,
+            index,
+            term: self.terms().at(index).unwrap_or(0),
+            mark: self.term_marks().last().map_or(0, |mark| mark.hash),
+        }
+    }
+
+    /// Whether this state has provably applied the entry at `position`.
+    pub fn has_applied(&self, position: Position) -> bool {
+        let trail = self.trail();
+        position.site == trail.site && !trail.lacks(position)
+    }
+
+    pub(crate) fn trail(&self) -> Trail {
+        let site = self.cluster().uuid as SiteId;
+        Trail::new(site, self.applied(), self.terms(), self.term_marks())
+    }
 }
 
 /// What a site remembers of its applied entries.
@@ -40,17 +66,6 @@ impl Trail {
             marks_from: Some(TermMark::complete_from(marks)),
         };
         Trail { site, log }
-    }
-
-    /// The position of the last applied entry.
-    pub fn end(&self) -> Position {
-        let index = self.log.applied_index;
-        Position {
-            site: self.site,
-            index,
-            term: self.log.term_at(index).unwrap_or(0),
-            mark: self.log.mark_at(index).unwrap_or(0),
-        }
     }
 
     /// Whether this site cannot vouch for a position of its own: it has another entry there, none, or has forgotten that term.
