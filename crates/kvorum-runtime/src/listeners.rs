@@ -69,6 +69,19 @@ impl Listeners {
         })
     }
 
+    /// The client URLs, with the ports that the system has chosen in the place of port 0.
+    pub(crate) fn client_urls(&self, options: &MemberOptions) -> Vec<String> {
+        let mut bound = options.clone();
+        for (address, client) in bound.listen_client.iter_mut().zip(&self.clients) {
+            if let Socket::Tcp(listener) | Socket::Tls(listener, _) = &client.socket
+                && let Ok(local) = listener.local_addr()
+            {
+                address.port = local.port();
+            }
+        }
+        bound.client_urls()
+    }
+
     /// Logs a warning if other machines can reach ports without encryption or authentication.
     pub(crate) fn warn_of_exposure(options: &MemberOptions) {
         let is_open = |address: &Address| !address.is_loopback();

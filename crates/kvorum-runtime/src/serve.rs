@@ -32,6 +32,7 @@ const AUDIT_TIMEOUT: Duration = Duration::from_secs(1);
 #[non_exhaustive]
 pub struct Observer<'a> {
     listening: Option<Box<dyn FnOnce() + 'a>>,
+    ready: Option<Ready<'a>>,
     availability: Option<Report<'a>>,
     restart: Option<Box<dyn FnOnce() + 'a>>,
 }
@@ -41,6 +42,14 @@ impl<'a> Observer<'a> {
     #[must_use]
     pub fn on_listening(mut self, listening: impl FnOnce() + 'a) -> Self {
         self.listening = Some(Box::new(listening));
+        self
+    }
+
+    /// Calls `ready` with the member's client URLs as soon as it can serve reads and writes. They name the port that the system
+    /// has chosen for port 0.
+    #[must_use]
+    pub fn on_ready(mut self, ready: impl FnOnce(&[String]) + 'a) -> Self {
+        self.ready = Some(Box::new(ready));
         self
     }
 
@@ -60,6 +69,7 @@ impl<'a> Observer<'a> {
     }
 }
 
+type Ready<'a> = Box<dyn FnOnce(&[String]) + 'a>;
 type Report<'a> = Box<dyn FnMut(&Availability) + 'a>;
 
 /// Runs a member until `stop` resolves or the member ends by itself.
@@ -102,6 +112,9 @@ fn run(
     crate::backup::configure(&options)?;
     let listeners = Listeners::open(&options)?;
     Listeners::warn_of_exposure(&options);
+    if options.listen_client.iter().any(|address| address.port == 0) {
+        options.advertise_client = listeners.client_urls(&options);
+    }
     let audit = Audit::start(&options.audit, &options.name).map_err(StartError::other)?;
     let runtime = replica_runtime()?;
     let (notify, mut stopped) = watch::channel(false);
@@ -145,8 +158,17 @@ fn run(
     }
     let end = runtime.block_on(async {
         let reporting = async {
-            if let Some(report) = &mut observer.availability {
-                availability::report(&member.reporter.conditions, report).await;
+            let is_observed = observer.ready.is_some() || observer.availability.is_some();
+            let mut report = |now: &Availability| {
+                if let Some(ready) = observer.ready.take_if(|_| now.was_ready) {
+                    ready(&options.client_urls());
+                }
+                if let Some(report) = &mut observer.availability {
+                    report(now);
+                }
+            };
+            if is_observed {
+                availability::report(&member.reporter.conditions, &mut report).await;
             }
             std::future::pending().await
         };

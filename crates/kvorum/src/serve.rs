@@ -171,6 +171,10 @@ pub fn run_member(run: Run, on_error: impl FnOnce(&ServeError, &str)) -> Result<
     if let Some(mut supervisor) = notify::Supervisor::find() {
         observer = observer.on_availability(move |now| supervisor.report(now));
     }
+    if options.listen_client.iter().any(|address| address.port == 0) {
+        // The caller has no other way to learn the port.
+        observer = observer.on_ready(|urls| println!("{}", urls.join(",")));
+    }
     serve(options, stop.requested(), observer).map_err(failed)?;
     if must_restart && !stop.is_requested() {
         drop(temporary);

@@ -1,15 +1,17 @@
 //! A cluster of one keeps what it acknowledged without anybody's help.
 
 use std::collections::BTreeMap;
+use std::process::Stdio;
 use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_client::{Client, Options};
+use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::cluster::{Cluster, PATIENCE};
-use crate::program::eventually;
+use crate::program::{command, eventually, run};
 
 /// Writers at one time.
 const WRITERS: usize = 16;
@@ -105,4 +107,33 @@ async fn write_that_the_log_cannot_take_is_refused_whatever_the_flag_allows() {
         assert!(refusal.to_string().contains("large"), "{refusal}");
     }
     client.put("key", vec![0; (16 << 20) - 4096]).await.unwrap();
+}
+
+#[tokio::test]
+async fn throwaway_members_run_side_by_side_and_print_their_urls() {
+    let start = async || {
+        let free = ["--listen-client=127.0.0.1:0", "--listen-peer=127.0.0.1:0"];
+        let directory = tempfile::tempdir().unwrap();
+        let mut serve = command(["serve", "--in-memory"].into_iter().chain(free));
+        serve.env("TMPDIR", directory.path());
+        let mut member = serve
+            .stdout(Stdio::piped())
+            .stderr(Stdio::null())
+            .spawn()
+            .unwrap();
+        let mut lines = BufReader::new(member.stdout.take().unwrap()).lines();
+        let url = timeout(PATIENCE, lines.next_line())
+            .await
+            .unwrap()
+            .unwrap()
+            .unwrap();
+        (member, directory, url)
+    };
+    let (one, other) = tokio::join!(start(), start());
+    assert_ne!(one.2, other.2);
+    for (_, _, url) in [&one, &other] {
+        run(&["put", "owner", url, "--if-absent", "--endpoints", url]).await;
+        let members = run(&["member", "list", "--endpoints", url]).await;
+        assert!(members.contains(url.trim_start_matches("http://")), "{members}");
+    }
 }
