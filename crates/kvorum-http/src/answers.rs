@@ -4,6 +4,7 @@ use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Response, StatusCode};
 use http_body_util::Full;
 use kvorum_api::core::Core;
+use kvorum_api::memory::budget::{Held, hold};
 use kvorum_api::replica::handle::{ReadError, WriteError};
 use kvorum_proto::{OUTCOME, Outcome, status_of};
 use serde::Serialize;
@@ -11,6 +12,7 @@ use tonic::body::Body;
 use tonic::{Code, Status};
 
 use crate::bodies::Failed;
+use crate::precondition;
 
 /// Converts a write error to a gRPC status for the APIs of the replaced systems. A timeout becomes `Unavailable` if no
 /// leader is known, and `DeadlineExceeded` otherwise. Unlike in etcd, the message for an oversized request states the
@@ -53,6 +55,14 @@ pub(crate) fn in_json_text(text: impl Into<bytes::Bytes>) -> Response<Body> {
     response
 }
 
+/// Keeps a memory reservation until `response` is sent.
+pub(crate) fn holding(mut response: Response<Body>, held: Option<Held>) -> Response<Body> {
+    if let Some(held) = held {
+        response.extensions_mut().insert(held);
+    }
+    hold(response)
+}
+
 /// The gRPC code and message, in the format of grpc-gateway.
 #[derive(Serialize)]
 struct ErrorBody<'a> {
@@ -72,7 +82,7 @@ impl ErrorBody<'_> {
 }
 
 /// Builds a JSON error response with `code`, `message` and `details`. The HTTP status follows from the gRPC code,
-/// except that an oversized body gets 413.
+/// except that an oversized body gets 413, and a false precondition 412.
 pub(crate) fn error_response(failed: Failed) -> Response<Body> {
     let (status, http) = match failed {
         Failed::Status(status) => {
@@ -85,6 +95,10 @@ pub(crate) fn error_response(failed: Failed) -> Response<Body> {
             );
             let status = Outcome::NotApplied.mark(Status::resource_exhausted(text));
             (status, StatusCode::PAYLOAD_TOO_LARGE)
+        }
+        Failed::Precondition => {
+            let status = Outcome::NotApplied.mark(Status::failed_precondition(precondition::FALSE));
+            (status, StatusCode::PRECONDITION_FAILED)
         }
     };
     let mut response = json_response(http, &ErrorBody::of(&status));

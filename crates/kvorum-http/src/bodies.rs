@@ -23,6 +23,8 @@ pub(crate) enum Failed {
     Status(Status),
     /// The body is larger than this limit, in bytes.
     BodyTooLarge(usize),
+    /// `If-Match` or `If-None-Match` is false.
+    Precondition,
 }
 
 impl From<Status> for Failed {
@@ -36,8 +38,8 @@ impl Failed {
     pub(crate) fn mark(self, outcome: Outcome) -> Self {
         match self {
             Failed::Status(status) => Failed::Status(outcome.mark(status)),
-            // `BodyTooLarge` needs no outcome: it is always reported as not applied.
-            too_large => too_large,
+            // The other failures are always reported as not applied.
+            refused => refused,
         }
     }
 }
@@ -55,9 +57,14 @@ pub(crate) async fn discard_body(request: Request<Incoming>) {
 
 /// Decodes a key in a path: percent-encoded UTF-8. Slashes need not be encoded.
 pub(crate) fn decode_key(path: &str) -> Result<String, Status> {
-    let bad = || Status::invalid_argument("the key in the path is not percent-encoded UTF-8");
-    let mut bytes = Vec::with_capacity(path.len());
-    let mut rest = path.as_bytes();
+    let key = percent_decoded(path).and_then(|bytes| String::from_utf8(bytes).ok());
+    key.ok_or_else(|| Status::invalid_argument("the key in the path is not percent-encoded UTF-8"))
+}
+
+/// `None` if a `%` lacks its two digits. Libraries keep such a `%`, so that one key would have two spellings.
+pub(crate) fn percent_decoded(text: &str) -> Option<Vec<u8>> {
+    let mut bytes = Vec::with_capacity(text.len());
+    let mut rest = text.as_bytes();
     while let Some((&byte, tail)) = rest.split_first() {
         rest = tail;
         if byte != b'%' {
@@ -65,11 +72,11 @@ pub(crate) fn decode_key(path: &str) -> Result<String, Status> {
             continue;
         }
         let digit = |at: usize| rest.get(at).and_then(|digit| char::from(*digit).to_digit(16));
-        let (high, low) = (digit(0).ok_or_else(bad)?, digit(1).ok_or_else(bad)?);
+        let (high, low) = (digit(0)?, digit(1)?);
         bytes.push((high * 16 + low) as u8);
         rest = &rest[2..];
     }
-    String::from_utf8(bytes).map_err(|_| bad())
+    Some(bytes)
 }
 
 /// Reads the whole body, within the request size limit and the deadline.

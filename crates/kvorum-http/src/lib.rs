@@ -1,4 +1,4 @@
-//! The HTTP/1.1 APIs of a member: REST, etcd's JSON gateway, the APIs of the replaced systems, and the console.
+//! The HTTP/1.1 APIs of a member: the API for applications, etcd's JSON gateway, the APIs of the replaced systems, and the console.
 //!
 //! What version 0.3.0 exported keeps working. Newer items are internal to kvorum, and may change.
 
@@ -7,6 +7,7 @@
 
 mod answers;
 mod bodies;
+mod calls;
 mod certificate;
 pub mod compat;
 pub mod console;
@@ -14,5 +15,7 @@ pub mod gateway;
 pub mod guard;
 mod hosts;
 mod login;
+mod precondition;
 mod released;
 pub mod rest;
+mod v1;

@@ -1,5 +1,5 @@
-//! The REST API. It serves the routes of the replaced systems (see [`crate::compat`]), `/metrics`, and an OpenAPI
-//! description of all routes. `/livez`, `/readyz` and `/version` work as in etcd. `/health` returns the fields of both
+//! The REST API. It serves `/v1` for applications, the routes of the replaced systems (see [`crate::compat`]), `/metrics`, and an
+//! OpenAPI description of all routes. `/livez`, `/readyz` and `/version` work as in etcd. `/health` returns the fields of both
 //! etcd and raft-kv-store.
 //!
 //! [`table`] lists all routes. The response to a failed write has the header `kvorum-outcome`, which says whether the
@@ -30,30 +30,42 @@ use tonic::body::Body;
 
 use self::cors::Caller;
 use self::health::{Probe, health, primary};
-pub(crate) use self::table::route_of;
 use self::table::{Endpoint, Found};
 use crate::answers::{error_response, in_json_text, json_response};
 use crate::bodies::{Failed, discard_body};
 use crate::compat::{dist_kv, raft_kv, raft_kv_store};
 use crate::gateway::{Gateway, asks_for_websocket, method_of};
 use crate::hosts::host_of;
+use crate::v1::{self, Failure, Kind};
 use crate::{certificate, console, login};
 
 /// The REST API of a member. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct RestApi(Arc<Inner>);
 
-#[derive(Debug)]
 struct Inner {
     core: Core,
+    services: Services,
     gateway: Gateway,
 }
 
+impl std::fmt::Debug for Inner {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Inner")
+            .field("core", &self.core)
+            .finish_non_exhaustive()
+    }
+}
+
 impl RestApi {
-    /// Creates the API. The JSON gateway calls `services`.
+    /// Creates the API. The JSON gateway and `/v1` call `services`.
     pub fn of(core: Core, services: Services) -> Self {
-        let gateway = Gateway::of(core.clone(), services);
-        RestApi(Arc::new(Inner { core, gateway }))
+        let gateway = Gateway::of(core.clone(), services.clone());
+        RestApi(Arc::new(Inner {
+            core,
+            services,
+            gateway,
+        }))
     }
 }
 
@@ -79,7 +91,7 @@ impl Rest for RestApi {
 fn asked(method: &str, path: &str) -> Option<HttpCall> {
     match method_of(path) {
         Some((service, method)) => Some(HttpCall::Method(service, method)),
-        None => route_of(method, path).map(|(method, path)| HttpCall::Route(method, path)),
+        None => table::call_of(method, path),
     }
 }
 
@@ -105,9 +117,10 @@ async fn route(inner: &Inner, mut request: Request<Incoming>) -> Response<Body> 
             return answer;
         }
     };
-    let in_its_form = |failed: Failed| match endpoint.answers_in_text() {
-        true => dist_kv::Failure::from(failed).into_response(),
-        false => error_response(failed),
+    let in_its_form = |failed: Failed| match endpoint {
+        Endpoint::V1(_) => v1::refusal(failed.into(), true),
+        _ if endpoint.answers_in_text() => dist_kv::Failure::from(failed).into_response(),
+        _ => error_response(failed),
     };
     let caller = {
         let status = core.handle.status();
@@ -146,20 +159,22 @@ async fn route(inner: &Inner, mut request: Request<Incoming>) -> Response<Body> 
         Caller::Allowed(origin) if endpoint.is_for_pages() => Some(origin),
         _ => None,
     };
-    let mut response = match parameter {
+    let mut response = match (endpoint, parameter) {
         _ if origin.is_some() && cors::is_preflight(&request) => cors::preflight(&path),
         // Pass every HTTP method to the gateway: its routes use POST, but a websocket handshake uses GET.
-        _ if endpoint == Endpoint::Gateway => inner.gateway.answer(&path, request).await,
-        Some(parameter) => answer(core, endpoint, parameter, request).await,
-        None => {
-            let in_text =
-                core.options.surfaces.errors_as_text || endpoint.answers_in_text() || endpoint.is_of_etcd();
+        (Endpoint::Gateway, _) => inner.gateway.answer(&path, request).await,
+        // Boxed, so that the future of other requests stays small.
+        (Endpoint::V1(route), Some(name)) => {
+            Box::pin(v1::answer(core, &inner.services, route, name, request)).await
+        }
+        (_, Some(parameter)) => answer(core, endpoint, parameter, request).await,
+        (_, None) => {
             discard_body(request).await;
-            not_allowed(&table::methods(&path), in_text)
+            not_allowed(core, endpoint, &table::methods(&path))
         }
     };
     if let Some(origin) = origin {
-        cors::allow(&mut response, origin);
+        cors::allow(&mut response, &path, origin);
     }
     response
 }
@@ -172,6 +187,10 @@ fn is_plain(headers: &HeaderMap) -> bool {
 
 /// Handles a path outside the API: serves the console, or returns "not found".
 fn page(core: &Core, request: &Request<Incoming>, path: &str) -> Response<Body> {
+    if path.starts_with(v1::PREFIX) {
+        let text = "there is no such route; GET /openapi.json lists them";
+        return v1::refusal(Failure::new(Kind::NoSuchRoute, text), false);
+    }
     console::answer(&core.handle, request, path).unwrap_or_else(|| {
         match core.options.surfaces.errors_as_text {
             true => dist_kv::no_such_page(),
@@ -232,7 +251,7 @@ async fn answer(
         Endpoint::Metrics => metrics(core).await,
         Endpoint::DebugVars => json_response(StatusCode::OK, &debug_vars(core)),
         Endpoint::OpenApi => in_json_text(OPENAPI),
-        Endpoint::Gateway => unreachable!("the gateway handles its requests itself"),
+        Endpoint::Gateway | Endpoint::V1(_) => unreachable!("these handle their requests themselves"),
     }
 }
 
@@ -292,11 +311,16 @@ async fn metrics(core: &Core) -> Response<Body> {
     response
 }
 
-fn not_allowed(allowed: &str, in_text: bool) -> Response<Body> {
+fn not_allowed(core: &Core, endpoint: Endpoint, allowed: &str) -> Response<Body> {
+    let in_text = core.options.surfaces.errors_as_text || endpoint.answers_in_text() || endpoint.is_of_etcd();
     let status = Status::unimplemented("Method Not Allowed");
-    let mut response = match in_text {
-        true => dist_kv::Failure::from(status).into_response(),
-        false => error_response(status.into()),
+    let mut response = match endpoint {
+        Endpoint::V1(_) => {
+            let text = format!("this route has no such method; use one of {allowed}");
+            v1::refusal(Failure::new(Kind::MethodNotAllowed, text), false)
+        }
+        _ if in_text => dist_kv::Failure::from(status).into_response(),
+        _ => error_response(status.into()),
     };
     *response.status_mut() = StatusCode::METHOD_NOT_ALLOWED;
     response.headers_mut().insert(
@@ -328,6 +352,11 @@ mod tests {
             ("POST", "/kv", Some(HttpCall::Route("POST", "/kv"))),
             ("DELETE", "/kv/a/b", Some(HttpCall::Route("DELETE", "/kv/{key}"))),
             ("HEAD", "/key/a", Some(HttpCall::Route("GET", "/key/{id}"))),
+            (
+                "PUT",
+                "/v1/leases/1f",
+                Some(HttpCall::Method("etcdserverpb.Lease", "LeaseKeepAlive")),
+            ),
             ("POST", "/v3/nothing", None),
             ("POST", "/nothing", None),
         ] {

@@ -28,6 +28,7 @@ use tonic::{Code, Status};
 use super::NOT_UTF8;
 use crate::answers::{http_status, read_status, write_status};
 use crate::bodies::{Failed, decode_key, whole_body};
+use crate::precondition::{self, Precondition};
 
 /// The error text that dist-kv-store returns when there is no leader.
 const NO_LEADER: &str = "Leader not ready yet!! please try later";
@@ -96,6 +97,7 @@ impl From<Failed> for Failure {
             Failed::Status(status) => status.into(),
             // Report an oversized body as an oversized value, which is the usual cause.
             Failed::BodyTooLarge(_) => failure(400, VALUE_TOO_LONG),
+            Failed::Precondition => failure(412, precondition::FALSE).not_applied(),
         }
     }
 }
@@ -133,12 +135,15 @@ fn strings<const N: usize>(body: &[u8], names: [&str; N]) -> Option<[String; N]>
 
 /// `POST /key`.
 pub(crate) async fn create(core: &Core, request: Request<Incoming>) -> Answer {
+    let precondition = Precondition::of(request.headers())?;
     let (context, put) = create_request(core, request)
         .await
         .map_err(Failure::not_applied)?;
     let keys_max = i64::try_from(core.options.surfaces.keys_max).unwrap_or(i64::MAX);
-    let txn = create_txn(put, keys_max);
-    match written(core, &context, Command::Txn(txn)).await? {
+    let key = put.key.clone();
+    let command = precondition.guard(&key, Command::Txn(create_txn(put, keys_max)));
+    let reply = written(core, &context, command).await?;
+    match precondition.unwrap(reply).ok_or(Failed::Precondition)? {
         Reply::Txn(reply) => match created(&reply) {
             Created::New => Ok(plain(201, "key created successfully!")),
             Created::Exists => Err(failure(409, "key already exists").not_applied()),
@@ -258,11 +263,13 @@ pub(crate) async fn delete(core: &Core, request: &Request<Incoming>, id: &str) -
     if key.is_empty() || key.len() > core.handle.limits().key_bytes_max {
         return Err(not_found().not_applied());
     }
+    let precondition = Precondition::of(request.headers())?;
     let command = Command::DeleteRange(DeleteRangeRequest {
-        range: KeyRange::point(key),
+        range: KeyRange::point(key.clone()),
         prev_kv: false,
     });
-    match written(core, &context, command).await? {
+    let reply = written(core, &context, precondition.guard(key.as_bytes(), command)).await?;
+    match precondition.unwrap(reply).ok_or(Failed::Precondition)? {
         Reply::DeleteRange(reply) if reply.deleted > 0 => Ok(plain(200, "key deleted successfully")),
         Reply::DeleteRange(_) => Err(not_found().not_applied()),
         _ => Err(unfit()),

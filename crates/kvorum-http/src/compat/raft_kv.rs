@@ -7,14 +7,14 @@
 
 use std::collections::BTreeMap;
 
-use http::{Request as HttpRequest, Response as HttpResponse, StatusCode};
+use http::{HeaderMap, Request as HttpRequest, Response as HttpResponse, StatusCode};
 use hyper::body::Incoming;
 use kvorum_api::audit::Subject;
 use kvorum_api::core::Core;
 use kvorum_api::grpc::context::Context;
 use kvorum_api::names::state_name;
 use kvorum_api::rpc;
-use kvorum_model::{Command, DeleteRangeRequest, KeyRange, PutRequest, RangeRequest};
+use kvorum_model::{Command, DeleteRangeRequest, KeyRange, PutRequest, RangeRequest, Reply};
 use kvorum_proto::kv_pb::{self as pb, kv_service_server::KvService};
 use kvorum_proto::raft_pb::{InfoRequest, InfoResponse, raft_service_server::RaftService};
 use kvorum_proto::{Outcome, refused, status_of};
@@ -27,6 +27,7 @@ use tonic::{Request, Response, Status};
 use super::{NOT_UTF8, check_key};
 use crate::answers::{json_response, read_status, write_status};
 use crate::bodies::{Failed, decode_key, whole_body};
+use crate::precondition::Precondition;
 
 fn empty_key() -> Status {
     Status::invalid_argument("empty key")
@@ -55,36 +56,34 @@ async fn get(core: &Core, context: &Context, key: String) -> Result<String, Stat
     String::from_utf8(value.into()).map_err(|_| Status::failed_precondition(NOT_UTF8))
 }
 
-async fn set(core: &Core, context: &Context, key: String, value: String) -> Result<(), Status> {
+fn put_of(key: String, value: String) -> Result<Command, Status> {
     if key.is_empty() {
         return Err(Outcome::NotApplied.mark(empty_key()));
     }
-    let put = PutRequest {
+    Ok(Command::Put(PutRequest {
         key: key.into(),
         value: value.into(),
         ..PutRequest::default()
-    };
-    write(core, context, Command::Put(put)).await
+    }))
 }
 
-async fn delete(core: &Core, context: &Context, key: String) -> Result<(), Status> {
+fn deletion_of(core: &Core, key: String) -> Result<Command, Status> {
     if key.is_empty() {
         return Err(Outcome::NotApplied.mark(empty_key()));
     }
     check_key(core, &key).map_err(|status| Outcome::NotApplied.mark(status))?;
-    let delete = DeleteRangeRequest {
+    Ok(Command::DeleteRange(DeleteRangeRequest {
         range: KeyRange::point(key),
         prev_kv: false,
-    };
-    write(core, context, Command::DeleteRange(delete)).await
+    }))
 }
 
-async fn write(core: &Core, context: &Context, command: Command) -> Result<(), Status> {
+async fn write(core: &Core, context: &Context, command: Command) -> Result<Reply, Status> {
     let named = core.require_token(context, Subject::Command(&command));
     named.map_err(|status| Outcome::NotApplied.mark(status))?;
     let written = core.write(context, command).await;
     let applied = written.map_err(|error| write_status(core, error))?;
-    applied.result.map(drop).map_err(|error| refused(&error))
+    applied.result.map_err(|error| refused(&error))
 }
 
 fn info(core: &Core) -> InfoResponse {
@@ -134,7 +133,7 @@ impl KvService for RaftKv {
         let call = async {
             let context = Context::of(&request, &core.handle)?;
             let pb::SetRequest { key, value } = request.into_inner();
-            set(core, &context, key, value).await?;
+            write(core, &context, put_of(key, value)?).await?;
             Ok(pb::SetResponse {})
         };
         core.counted(rpc!("KVService/Set"), call).await
@@ -144,7 +143,7 @@ impl KvService for RaftKv {
         let core = &self.0;
         let call = async {
             let context = Context::of(&request, &core.handle)?;
-            delete(core, &context, request.into_inner().key).await?;
+            write(core, &context, deletion_of(core, request.into_inner().key)?).await?;
             Ok(pb::DelResponse {})
         };
         core.counted(rpc!("KVService/Del"), call).await
@@ -209,8 +208,8 @@ pub(crate) async fn rest_set(core: &Core, request: HttpRequest<Incoming>) -> Ans
     let (context, (key, value)) = parsed
         .await
         .map_err(|failed: Failed| failed.mark(Outcome::NotApplied))?;
-    set(core, &context, key, value).await?;
-    Ok(json_response(StatusCode::OK, &json!({})))
+    let put = put_of(key.clone(), value)?;
+    rest_write(core, &context, &parts.headers, &key, put).await
 }
 
 /// `DELETE /kv/{key}`.
@@ -222,7 +221,21 @@ pub(crate) async fn rest_delete(core: &Core, request: &HttpRequest<Incoming>, ke
         ))
     };
     let (context, key) = parsed().map_err(|status: Status| Outcome::NotApplied.mark(status))?;
-    delete(core, &context, key).await?;
+    let deletion = deletion_of(core, key.clone())?;
+    rest_write(core, &context, request.headers(), &key, deletion).await
+}
+
+/// Runs a write of `key` if the precondition in `headers` holds.
+async fn rest_write(
+    core: &Core,
+    context: &Context,
+    headers: &HeaderMap,
+    key: &str,
+    command: Command,
+) -> Answer {
+    let precondition = Precondition::of(headers)?;
+    let reply = write(core, context, precondition.guard(key.as_bytes(), command)).await?;
+    precondition.unwrap(reply).ok_or(Failed::Precondition)?;
     Ok(json_response(StatusCode::OK, &json!({})))
 }
 

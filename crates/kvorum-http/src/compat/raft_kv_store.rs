@@ -260,6 +260,7 @@ pub(crate) async fn rest_batch(
         // Allow twice the request size limit, to leave room for JSON syntax and base64 (which adds a third).
         let bytes_max = 2 * core.handle.limits().request_bytes_max + WIRE_OVERHEAD_BYTES;
         let body = body_within(core, bytes_max, body, &context).await?;
+        crate::precondition::refuse_any(&parts.headers)?;
         Ok((context, folded(&body)?))
     };
     let (context, (count, success)) = parsed

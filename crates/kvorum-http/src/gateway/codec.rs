@@ -1,23 +1,21 @@
-//! An in-process gRPC client for the member's own services. It converts responses to JSON while they arrive, so that a
-//! long list is never in memory as a whole.
+//! Converts the responses of this member's own services to JSON while they arrive, so that a long list is never in memory as
+//! a whole.
 
 use std::time::{Duration, Instant};
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, BytesMut};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use kvorum_api::memory::budget::{Budget, Held, Reserved};
-use prost_reflect::prost::Message;
 use prost_reflect::prost::encoding::{WireType, decode_key, decode_varint};
 use prost_reflect::{DynamicMessage, FieldDescriptor, MessageDescriptor};
 use tokio_stream::{Stream, StreamExt};
+use tonic::Status;
 use tonic::body::Body;
-use tonic::{Code, Status};
 
 use super::{Caller, Gateway, Method, json};
+use crate::calls::{PREFIX_BYTES, check, framed};
 
-/// Size of gRPC's message prefix: a one-byte compression flag and a four-byte length.
-const PREFIX_BYTES: usize = 5;
 /// The fields of an incomplete message are converted once they have this many bytes.
 const BATCH_BYTES: usize = 16 * 1024;
 /// Maximum time that a large field of a stream waits for memory.
@@ -40,41 +38,20 @@ impl Gateway {
         requests: impl Stream<Item = DynamicMessage> + Send + 'static,
     ) -> Result<Responses, Status> {
         let frames = requests.map(|message| Ok::<_, Status>(Frame::data(framed(&message))));
-        let mut request = http::Request::new(Body::new(StreamBody::new(frames)));
-        *request.uri_mut() = method.path.clone().into();
-        *request.headers_mut() = caller.metadata.into_headers();
-        request.extensions_mut().insert(caller.audit);
-        if let Some(certified) = caller.certified {
-            let user = Some(certified.0);
-            request.extensions_mut().insert(kvorum_port::Secured { user });
-        }
-        let Ok(response) = self.0.services.call_within(request).await;
-        let (mut head, body) = response.into_parts();
-        check(&head.headers)?;
+        let requests = Body::new(StreamBody::new(frames));
+        let call = caller
+            .of_service
+            .start(&self.0.services, method.path.clone(), requests);
+        let (body, held) = call.await?;
         let budget = self.0.core.reads.memory().responses();
         Ok(Responses {
-            held: head.extensions.remove(),
+            held,
             field_bytes_max: (budget.max() / 3).max(2 * self.0.core.wire_bytes_max() + BATCH_BYTES),
             // A unary response has reserved its memory itself.
             budget: method.descriptor.is_server_streaming().then(|| budget.clone()),
             ..Responses::new(body, method.descriptor.output())
         })
     }
-}
-
-fn framed(message: &DynamicMessage) -> Bytes {
-    let length = message.encoded_len();
-    let mut out = BytesMut::with_capacity(PREFIX_BYTES + length);
-    out.put_u8(0);
-    out.put_u32(length as u32);
-    message.encode_raw(&mut out);
-    out.freeze()
-}
-
-/// Fails if headers or trailers contain a gRPC error.
-fn check(headers: &http::HeaderMap) -> Result<(), Status> {
-    let failed = Status::from_header_map(headers).filter(|status| status.code() != Code::Ok);
-    failed.map_or(Ok(()), Err)
 }
 
 /// A piece of the JSON of one response.
@@ -245,6 +222,7 @@ fn complete_fields(data: &[u8]) -> (usize, usize) {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
+    use bytes::Bytes;
     use prost_reflect::DescriptorPool;
 
     use super::*;

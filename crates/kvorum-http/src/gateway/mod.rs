@@ -19,36 +19,32 @@ mod websocket;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use http::header::{AUTHORIZATION, CONTENT_TYPE, WWW_AUTHENTICATE};
+use http::header::{CONTENT_TYPE, WWW_AUTHENTICATE};
 use http::uri::PathAndQuery;
-use http::{HeaderMap, HeaderValue, Method as HttpMethod, Request, Response, StatusCode};
+use http::{HeaderValue, Method as HttpMethod, Request, Response, StatusCode};
 use http_body::Frame;
 use http_body_util::{Full, StreamBody};
 use hyper::body::Incoming;
-use kvorum_api::audit::RequestAudit;
 use kvorum_api::core::{Core, WIRE_OVERHEAD_BYTES};
-use kvorum_api::grpc::context::{CertificateUser, Context};
+use kvorum_api::grpc::context::Context;
 use kvorum_api::grpc::routes::Services;
 use kvorum_api::memory::WholeFrames;
-use kvorum_api::memory::budget::{Held, hold};
 use kvorum_api::methods::{METHODS, MethodInfo};
 use kvorum_proto::{OUTCOME, Outcome};
 use prost_reflect::{DescriptorPool, DynamicMessage, MethodDescriptor};
 use serde_json::json;
 use tokio_stream::{Stream, StreamExt};
 use tonic::body::Body;
-use tonic::metadata::{AsciiMetadataKey, MetadataMap, MetadataValue};
 use tonic::{Code, Status};
 
-use crate::answers::http_status;
+use crate::answers::{holding, http_status};
 use crate::bodies::{Failed, body_within, discard_body};
+use crate::{calls, precondition};
 
 pub(crate) use self::websocket::asks_for_websocket;
 
 /// The path prefix of the gateway.
 const PREFIX: &str = "/v3/";
-/// The word before a token in `Sec-WebSocket-Protocol` and `Authorization`.
-const BEARER: &str = "Bearer";
 
 /// The paths below `/v3/`, and their methods.
 fn routes() -> impl Iterator<Item = (&'static str, &'static MethodInfo)> {
@@ -73,12 +69,10 @@ struct Method {
     is_write: bool,
 }
 
-/// The caller's metadata and audit record, which are passed to the service with the request.
+/// The caller, and how its responses reach it.
 #[derive(Clone)]
 struct Caller {
-    metadata: MetadataMap,
-    audit: RequestAudit,
-    certified: Option<CertificateUser>,
+    of_service: calls::Caller,
     /// Set if the answers of a stream reach the caller as HTTP chunks.
     whole_frames: Option<WholeFrames>,
 }
@@ -140,11 +134,15 @@ impl Gateway {
             true => Outcome::NotApplied.mark(status),
             false => status,
         };
-        let caller = match metadata_of(request.headers()) {
-            Ok(metadata) => Caller {
-                metadata,
-                audit: RequestAudit::of(request.extensions()),
-                certified: request.extensions().get().cloned(),
+        if method.is_write
+            && let Err(status) = precondition::refuse_any(request.headers())
+        {
+            discard_body(request).await;
+            return refusal(status);
+        }
+        let caller = match calls::Caller::of(request.headers(), request.extensions()) {
+            Ok(of_service) => Caller {
+                of_service,
                 whole_frames: WholeFrames::for_request(request.extensions()).filter(|_| upgrade.is_none()),
             },
             Err(status) => return refusal(not_applied(status)),
@@ -164,6 +162,7 @@ impl Gateway {
                 response
             }
             Err(Failed::Status(status)) => refusal(status),
+            Err(Failed::Precondition) => unreachable!("the gateway checks no precondition"),
         }
     }
 
@@ -237,54 +236,6 @@ fn in_pieces(
     in_json(StatusCode::OK, bytes::Bytes::new()).map(|_| Body::new(StreamBody::new(frames)))
 }
 
-/// Keeps the memory reservation of the service's response until `response` is sent.
-fn holding(mut response: Response<Body>, held: Option<Held>) -> Response<Body> {
-    if let Some(held) = held {
-        response.extensions_mut().insert(held);
-    }
-    hold(response)
-}
-
-/// Converts HTTP request headers to gRPC metadata. `Authorization` loses its `Bearer` prefix, and `Grpc-Metadata-NAME`
-/// becomes `NAME`. Other headers are dropped unless `HANDED_ON` lists them.
-fn metadata_of(headers: &HeaderMap) -> Result<MetadataMap, Status> {
-    const HANDED_ON: [&str; 5] = [
-        "grpc-timeout",
-        "hasleader",
-        "kvorum-session",
-        "kvorum-consistency",
-        "kvorum-include-leased",
-    ];
-    let mut metadata = MetadataMap::new();
-    for (name, value) in headers {
-        let name = match name.as_str().strip_prefix("grpc-metadata-") {
-            Some(name) if !name.starts_with("grpc-") && !name.ends_with("-bin") => name,
-            None if HANDED_ON.contains(&name.as_str()) => name.as_str(),
-            _ => continue,
-        };
-        let name = AsciiMetadataKey::from_bytes(name.as_bytes());
-        if let (Ok(name), Ok(value)) = (name, MetadataValue::try_from(value.as_bytes())) {
-            metadata.append(name, value);
-        }
-    }
-    if let Some(token) = headers.get(AUTHORIZATION) {
-        let bad = || Status::invalid_argument("the Authorization header is not ASCII");
-        let token = bare_token(token.to_str().map_err(|_| bad())?);
-        metadata.insert(
-            "authorization",
-            MetadataValue::try_from(token).map_err(|_| bad())?,
-        );
-    }
-    Ok(metadata)
-}
-
-fn bare_token(text: &str) -> &str {
-    match text.split_once(' ') {
-        Some((scheme, token)) if scheme.eq_ignore_ascii_case(BEARER) => token.trim(),
-        _ => text,
-    }
-}
-
 /// The body of an error, as in etcd. The field `error` is for clients that were written for etcd before 3.6.
 fn error_body(status: &Status) -> serde_json::Value {
     json!({
@@ -354,30 +305,6 @@ mod tests {
             );
         }
         assert_eq!(routes().collect::<HashMap<_, _>>().len(), routes().count());
-    }
-
-    #[test]
-    fn callers_metadata() {
-        let check = |name: &'static str, value: &str, expected: Option<(&str, &str)>| {
-            let mut headers = HeaderMap::new();
-            headers.insert(name, value.parse().unwrap());
-            let metadata = metadata_of(&headers).unwrap();
-            let pairs: Vec<_> = metadata
-                .as_ref()
-                .iter()
-                .map(|(name, value)| (name.as_str(), value.to_str().unwrap()))
-                .collect();
-            assert_eq!(pairs, expected.into_iter().collect::<Vec<_>>(), "{name}: {value}");
-        };
-        check("authorization", "t.1", Some(("authorization", "t.1")));
-        check("authorization", "Bearer t.1", Some(("authorization", "t.1")));
-        check("authorization", "bearer  t.1 ", Some(("authorization", "t.1")));
-        check("grpc-metadata-token", "t.1", Some(("token", "t.1")));
-        check("grpc-metadata-grpc-timeout", "1S", None);
-        check("grpc-timeout", "1S", Some(("grpc-timeout", "1S")));
-        check("kvorum-session", "1-1", Some(("kvorum-session", "1-1")));
-        check("cookie", "token=t.1", None);
-        check("user-agent", "curl", None);
     }
 
     #[test]

@@ -18,7 +18,8 @@ use tonic::{Code, Status};
 
 use super::codec::{Responses, reserve};
 use super::json::{self, Objects};
-use super::{Caller, Gateway, Method, error_body, gateway_status, holding, in_json, in_pieces, note_status};
+use super::{Caller, Gateway, Method, error_body, gateway_status, in_json, in_pieces, note_status};
+use crate::answers::holding;
 
 /// Maximum number of buffered requests per stream.
 const REQUESTS_WAITING_MAX: usize = 4;

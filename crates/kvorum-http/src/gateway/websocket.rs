@@ -30,7 +30,8 @@ use tonic::metadata::MetadataValue;
 
 use super::json;
 use super::stream::{Source, error_line, is_of_client};
-use super::{BEARER, Caller, Gateway, Method};
+use super::{Caller, Gateway, Method};
+use crate::calls::BEARER;
 
 /// A longer message is sent in fragments, because the websocket library keeps a buffer of its largest frame.
 const FRAGMENT_BYTES: usize = 16 * 1024;
@@ -77,7 +78,7 @@ impl Upgrade {
         if let Some(token) = self.token {
             set(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(BEARER));
             if let Ok(token) = MetadataValue::try_from(token.as_bytes()) {
-                caller.metadata.insert("authorization", token);
+                caller.of_service.metadata.insert("authorization", token);
             }
         }
         let upgraded = self.upgraded;

@@ -22,7 +22,10 @@ use crate::hosts::{host_name, is_of_this_machine, is_same_origin};
 /// Request headers that pages may send, in addition to the headers that CORS always allows. Never add
 /// [`crate::certificate::HEADER`].
 const HEADERS: &str = "content-type, authorization, kvorum-session, kvorum-consistency, grpc-timeout, \
-    kvorum-include-leased, token, grpc-metadata-token, grpc-metadata-kvorum-status-login";
+    kvorum-include-leased, token, grpc-metadata-token, grpc-metadata-kvorum-status-login, if-match, if-none-match, \
+    last-event-id";
+/// Response headers that pages may read from `/v1`.
+const EXPOSED_BY_V1: &str = "kvorum-outcome, kvorum-revision, etag";
 /// How long a browser may cache the response to a preflight request, in seconds.
 const MAX_AGE: &str = "600";
 
@@ -112,14 +115,17 @@ pub(super) fn preflight(path: &str) -> Response<Body> {
 }
 
 /// Allows pages from `origin` to read the response, including the `kvorum-outcome` header of a failed write.
-pub(super) fn allow(response: &mut Response<Body>, origin: HeaderValue) {
+pub(super) fn allow(response: &mut Response<Body>, path: &str, origin: HeaderValue) {
     let headers = response.headers_mut();
     if origin != "*" {
         headers.insert(VARY, HeaderValue::from_static("origin"));
     }
     headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin);
-    let outcome = HeaderValue::from_static(kvorum_proto::OUTCOME);
-    headers.insert(ACCESS_CONTROL_EXPOSE_HEADERS, outcome);
+    let exposed = match path.starts_with(crate::v1::PREFIX) {
+        true => EXPOSED_BY_V1,
+        false => kvorum_proto::OUTCOME,
+    };
+    headers.insert(ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static(exposed));
 }
 
 #[cfg(test)]

@@ -1,5 +1,9 @@
 //! All REST routes. `openapi.json` in this directory describes the same routes, and a test compares the two.
 
+use kvorum_api::grpc::routes::HttpCall;
+
+use crate::v1::Route;
+
 /// The handler of a route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Endpoint {
@@ -23,6 +27,7 @@ pub(super) enum Endpoint {
     DebugVars,
     OpenApi,
     Gateway,
+    V1(Route),
 }
 
 impl Endpoint {
@@ -40,7 +45,7 @@ impl Endpoint {
     }
 
     /// Whether requests to this endpoint must wait after startup until this member has caught up with the cluster.
-    /// False for the JSON gateway, because the gRPC services that it calls already wait.
+    /// False for the JSON gateway and for `/v1`, whose calls already wait.
     pub(super) fn needs_state(self) -> bool {
         use Endpoint::*;
         matches!(
@@ -58,22 +63,40 @@ impl Endpoint {
         )
     }
 
-    /// Whether the endpoint changes keys. False for the JSON gateway, as above.
+    /// Whether the endpoint changes keys. False for the JSON gateway and for `/v1`, as above.
     pub(super) fn writes_keys(self) -> bool {
         use Endpoint::*;
         matches!(self, KvSet | KvDelete | KeyCreate | KeyDelete | Batch)
     }
 
-    /// Whether the endpoint supports cross-origin requests, which the console and raft-kv's web UI need.
+    /// Whether the endpoint supports cross-origin requests, which applications, the console and raft-kv's web UI need.
     pub(super) fn is_for_pages(self) -> bool {
         use Endpoint::*;
-        matches!(self, KvGet | KvSet | KvDelete | RaftInfo | Status | Gateway)
+        matches!(
+            self,
+            KvGet | KvSet | KvDelete | RaftInfo | Status | Gateway | V1(_)
+        )
     }
 }
 
 /// The routes, as (HTTP method, path, handler). A final `{…}` matches the rest of the path, including slashes. GET
 /// routes also handle HEAD.
 pub(super) const TABLE: &[(&str, &str, Endpoint)] = &[
+    ("GET", "/v1/keys/{key}", Endpoint::V1(Route::Get)),
+    ("PUT", "/v1/keys/{key}", Endpoint::V1(Route::Put)),
+    ("DELETE", "/v1/keys/{key}", Endpoint::V1(Route::Delete)),
+    ("GET", "/v1/keys", Endpoint::V1(Route::GetOrList)),
+    ("PUT", "/v1/keys", Endpoint::V1(Route::Put)),
+    ("DELETE", "/v1/keys", Endpoint::V1(Route::Delete)),
+    ("POST", "/v1/txn", Endpoint::V1(Route::Txn)),
+    ("GET", "/v1/watch", Endpoint::V1(Route::Watch)),
+    ("POST", "/v1/leases", Endpoint::V1(Route::Grant)),
+    ("GET", "/v1/leases/{id}", Endpoint::V1(Route::Inspect)),
+    ("PUT", "/v1/leases/{id}", Endpoint::V1(Route::Renew)),
+    ("DELETE", "/v1/leases/{id}", Endpoint::V1(Route::Revoke)),
+    ("POST", "/v1/locks/{name}", Endpoint::V1(Route::Lock)),
+    ("DELETE", "/v1/locks/{name}", Endpoint::V1(Route::Unlock)),
+    ("POST", "/v1/login", Endpoint::V1(Route::Login)),
     ("GET", "/kv/{key}", Endpoint::KvGet),
     ("DELETE", "/kv/{key}", Endpoint::KvDelete),
     ("POST", "/kv", Endpoint::KvSet),
@@ -124,18 +147,15 @@ pub(super) fn find<'a>(method: &str, path: &'a str) -> Found<'a> {
     found
 }
 
-/// Returns the HTTP method and path template of the matching route. Returns `None` for gateway routes; use
-/// [`crate::gateway::method_of`] for those.
-pub(crate) fn route_of(method: &str, path: &str) -> Option<(&'static str, &'static str)> {
+/// Identifies a request for the audit log. Returns `None` for gateway routes; use [`crate::gateway::method_of`] for those.
+pub(super) fn call_of(method: &str, path: &str) -> Option<HttpCall> {
     let method = if method == "HEAD" { "GET" } else { method };
-    let is_it = |route: &&(&str, &str, Endpoint)| {
-        let (route_method, template, endpoint) = route;
-        *route_method == method && *endpoint != Endpoint::Gateway && parameter(template, path).is_some()
-    };
-    TABLE
-        .iter()
-        .find(is_it)
-        .map(|(method, template, _)| (*method, *template))
+    let is_it = |route: &&(&str, &str, Endpoint)| route.0 == method && parameter(route.1, path).is_some();
+    match *TABLE.iter().find(is_it)? {
+        (_, _, Endpoint::Gateway) => None,
+        (_, _, Endpoint::V1(route)) => Some(route.method()),
+        (method, template, _) => Some(HttpCall::Route(method, template)),
+    }
 }
 
 /// The methods that a path supports, for the `Allow` header.
@@ -222,6 +242,28 @@ mod tests {
             .collect();
         assert_eq!(described, served);
         check_references(&document, &document);
+    }
+
+    #[test]
+    fn the_openapi_document_has_the_query_parameters_of_the_v1_routes() {
+        let document: serde_json::Value = serde_json::from_str(crate::rest::OPENAPI).unwrap();
+        for (method, path, endpoint) in TABLE {
+            let Endpoint::V1(route) = endpoint else { continue };
+            let listed = document["paths"][path][method.to_lowercase()]["parameters"].as_array();
+            let described: BTreeSet<&str> = (listed.into_iter().flatten())
+                .map(|listed| match listed["$ref"].as_str() {
+                    Some(target) => document.pointer(&target[1..]).unwrap(),
+                    None => listed,
+                })
+                .filter(|parameter| parameter["in"] == "query")
+                .map(|parameter| parameter["name"].as_str().unwrap())
+                .collect();
+            let mut accepted: BTreeSet<&str> = route.parameters().iter().copied().collect();
+            if path.ends_with("{key}") {
+                accepted.remove("key");
+            }
+            assert_eq!(described, accepted, "{method} {path}");
+        }
     }
 
     /// Checks that every `$ref` has a target.

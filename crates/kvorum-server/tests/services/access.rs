@@ -135,7 +135,36 @@ pub fn text(field: u8, text: &str) -> Vec<u8> {
 pub fn rest_routes() -> Vec<(&'static str, &'static str, May, &'static str, &'static str)> {
     use May::*;
     let pair = r#"{"key":"own/key","value":"v"}"#;
+    let txn = r#"{"then":[{"delete":{"key":"own/key"}}]}"#;
+    let login = r#"{"user":"idle","password":"idle's"}"#;
     vec![
+        ("GET", "/v1/keys/{key}", OfKey, "/v1/keys/own/key", ""),
+        ("PUT", "/v1/keys/{key}", OfKey, "/v1/keys/own/key?ttl=1h", "v"),
+        ("DELETE", "/v1/keys/{key}", OfKey, "/v1/keys/own/key", ""),
+        ("GET", "/v1/keys", OfKey, "/v1/keys?prefix=own/", ""),
+        ("PUT", "/v1/keys", OfKey, "/v1/keys?key=own/key", "v"),
+        ("DELETE", "/v1/keys", OfKey, "/v1/keys?key=own/key", ""),
+        ("POST", "/v1/txn", OfKey, "/v1/txn", txn),
+        ("GET", "/v1/watch", OfKey, "/v1/watch?prefix=own/", ""),
+        ("POST", "/v1/leases", Known, "/v1/leases?ttl=1h", ""),
+        ("GET", "/v1/leases/{id}", Known, "/v1/leases/1f", ""),
+        ("PUT", "/v1/leases/{id}", Known, "/v1/leases/1f", ""),
+        ("DELETE", "/v1/leases/{id}", Known, "/v1/leases/1f", ""),
+        (
+            "POST",
+            "/v1/locks/{name}",
+            OfKey,
+            "/v1/locks/own/q?lease=1f&wait=1m",
+            "",
+        ),
+        (
+            "DELETE",
+            "/v1/locks/{name}",
+            OfKey,
+            "/v1/locks/own/q?lease=1f",
+            "",
+        ),
+        ("POST", "/v1/login", All, "/v1/login", login),
         ("GET", "/kv/{key}", OfKey, "/kv/own%2Fkey", ""),
         ("DELETE", "/kv/{key}", OfKey, "/kv/own%2Fkey", ""),
         ("POST", "/kv", OfKey, "/kv", pair),
@@ -172,6 +201,11 @@ pub fn rest_routes() -> Vec<(&'static str, &'static str, May, &'static str, &'st
             r#"{"key":"b3duL2tleQ=="}"#,
         ),
     ]
+}
+
+/// The stream has no end, so only its head is requested.
+pub fn method_to_send<'a>(method: &'a str, route: &str) -> &'a str {
+    if route == "/v1/watch" { "HEAD" } else { method }
 }
 
 impl May {
@@ -494,7 +528,8 @@ async fn every_route_is_for_those_it_is_for() {
         .map(|(method, path, ..)| ((*method).to_owned(), (*path).to_owned()))
         .collect();
     assert_eq!(listed, described, "say here who may call a new route");
-    for (method, _, may, path, body) in routes {
+    for (method, route, may, path, body) in routes {
+        let method = method_to_send(method, route);
         for caller in CALLERS {
             let header = guarded.tokens.get(caller);
             let header = header.map(|token| format!("authorization: Bearer {token}\r\n"));

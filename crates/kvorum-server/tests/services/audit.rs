@@ -13,14 +13,16 @@ use kvorum_server::options::LogOutput;
 use prost::Message;
 use serde_json::{Value, json};
 
-use crate::access::{Guarded, May, add_user, call, log_in, methods, rest_routes, text};
+use crate::access::{Guarded, May, add_user, call, log_in, method_to_send, methods, rest_routes, text};
 use crate::etcd_kv::{get, put};
 use crate::join_tokens::{joiner, upgraded_with};
 use crate::replica::{Server, Setting, Trouble, wait_until};
 use crate::rest::send;
 
 /// Methods whose requests have a line only if they are denied.
-const READS: [&str; 25] = [
+const READS: [&str; 27] = [
+    "etcdserverpb.Watch/Watch",
+    "etcdserverpb.Lease/LeaseKeepAlive",
     "etcdserverpb.KV/Range",
     "etcdserverpb.KV/RangeStream",
     "etcdserverpb.Lease/LeaseTimeToLive",
@@ -169,21 +171,41 @@ async fn each_method_has_one_line_and_each_denial_too() {
         }
     }
     for (method, route, may, path, body) in rest_routes() {
-        let name = match route {
-            "/v3/{method}" => "etcdserverpb.KV/Range".to_owned(),
-            route => format!("{method} {route}"),
-        };
+        let name = name_in_log(method, route);
+        let method = method_to_send(method, route);
         send(&guarded.server, method, path, "", body.as_bytes()).await;
+        let is_login = route == "/v1/login";
         match may {
+            _ if is_login => log.check(&name, "nobody", &["ok"]),
             May::All => log.check(&name, "nobody", &[]),
             _ => log.check(&name, "nobody", &["denied"]),
         }
         let token = guarded.token("root").unwrap();
         let token = format!("authorization: {}\r\n", token.to_str().unwrap());
         send(&guarded.server, method, path, &token, body.as_bytes()).await;
-        let has_line = may != May::All && !READS.contains(&name.as_str());
+        let has_line = is_login || (may != May::All && !READS.contains(&name.as_str()));
         assert_eq!(log.lines().len(), usize::from(has_line), "{name} by root");
     }
+}
+
+/// The JSON gateway and `/v1` appear as their gRPC methods.
+fn name_in_log(method: &str, route: &str) -> String {
+    let name = match (method, route) {
+        (_, "/v3/{method}") | ("GET", "/v1/keys" | "/v1/keys/{key}") => "etcdserverpb.KV/Range",
+        ("PUT", "/v1/keys" | "/v1/keys/{key}") => "etcdserverpb.KV/Put",
+        ("DELETE", "/v1/keys" | "/v1/keys/{key}") => "etcdserverpb.KV/DeleteRange",
+        (_, "/v1/txn") => "etcdserverpb.KV/Txn",
+        (_, "/v1/watch") => "etcdserverpb.Watch/Watch",
+        (_, "/v1/leases") => "etcdserverpb.Lease/LeaseGrant",
+        ("GET", "/v1/leases/{id}") => "etcdserverpb.Lease/LeaseTimeToLive",
+        ("PUT", "/v1/leases/{id}") => "etcdserverpb.Lease/LeaseKeepAlive",
+        ("DELETE", "/v1/leases/{id}") => "etcdserverpb.Lease/LeaseRevoke",
+        ("POST", "/v1/locks/{name}") => "v3lockpb.Lock/Lock",
+        ("DELETE", "/v1/locks/{name}") => "v3lockpb.Lock/Unlock",
+        (_, "/v1/login") => "etcdserverpb.Auth/Authenticate",
+        _ => return format!("{method} {route}"),
+    };
+    name.to_owned()
 }
 
 #[tokio::test]

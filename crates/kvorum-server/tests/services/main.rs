@@ -34,4 +34,6 @@ mod rest;
 mod surfaces;
 mod tls_port;
 mod urgent;
+mod v1;
+mod v1_watch;
 mod write_bytes;

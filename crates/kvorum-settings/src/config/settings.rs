@@ -783,7 +783,7 @@ pub(super) static TABLE: &[Setting] = &[
     list!(
         "cors",
         "ORIGIN,...",
-        "Origins of web pages that may call /kv, /raft/info, /status and /v3; * for all",
+        "Origins of web pages that may call /v1, /v3, /kv, /raft/info and /status; * for all",
         serve.surfaces.cors
     ),
     number!(

@@ -12,6 +12,7 @@ mod methods;
 mod registers;
 mod steps;
 mod streams;
+mod v1;
 mod wire;
 
 use std::rc::Rc;
@@ -126,6 +127,7 @@ impl Workers {
             self.repeat(member, Worker::read);
             self.repeat(member, Worker::use_register);
             self.repeat(member, Worker::use_streams);
+            self.repeat(member, Worker::use_v1);
             self.repeat(member, async |worker| worker.contend("q/lock").await);
             self.repeat(member, async |worker| worker.contend("q/election").await);
         }

@@ -104,9 +104,14 @@ impl Worker {
             Bytes::from(wire.book.unique()),
         );
         let client = &wire.clients[self.member];
+        let by_v1 = self.random.u8(..3) == 0;
         let send = async {
             let won: election::CampaignResponse = match (candidate.is_election(), candidate.by_client) {
                 (false, true) => return client.lock(name, lease).await.ok().map(Grant::Lock),
+                (false, false) if by_v1 => {
+                    let held = self.v1_lock(route, candidate.name, lease, patience / 2).await;
+                    return held.map(Grant::Lock);
+                }
                 (false, false) => {
                     return wire
                         .call(route, LOCK, lock::LockRequest { name, lease })
@@ -163,6 +168,9 @@ impl Worker {
             .borrow_mut()
             .push(Hold::new(queue, key.clone(), time, revisions));
         match grant {
+            Grant::Lock(_) if self.random.u8(..3) == 0 => {
+                self.v1_unlock(route, candidate.name, candidate.lease).await?;
+            }
             Grant::Lock(_) => {
                 let lock::UnlockResponse { .. } =
                     wire.call(route, UNLOCK, lock::UnlockRequest { key }).await.ok()?;

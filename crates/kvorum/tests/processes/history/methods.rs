@@ -77,6 +77,14 @@ listed! {
     REST_KEY_CREATE = "POST /key";
     REST_KEY_DELETE = "DELETE /key/";
     REST_BATCH = "POST /batch";
+    V1_GET = "GET /v1/keys/";
+    V1_PUT = "PUT /v1/keys/";
+    V1_DELETE = "DELETE /v1/keys/";
+    V1_LIST = "GET /v1/keys?";
+    V1_TXN = "POST /v1/txn";
+    V1_WATCH = "GET /v1/watch?prefix=";
+    V1_LOCK = "POST /v1/locks/";
+    V1_UNLOCK = "DELETE /v1/locks/";
     PAGES = "a list in pages";
     CLIENT_TXN = "a transaction of the Rust client";
     CLIENT_LOCK = "a lock or campaign of the Rust client";

@@ -71,6 +71,49 @@ impl<A: Message + Default> Answers<A> {
     }
 }
 
+pub struct V1Answer {
+    pub status: u16,
+    head: Vec<String>,
+    pub body: String,
+}
+
+impl V1Answer {
+    pub fn header(&self, name: &str) -> Option<&str> {
+        let mut fields = self.head.iter().filter_map(|line| line.split_once(": "));
+        fields.find(|(known, _)| *known == name).map(|(_, value)| value)
+    }
+
+    pub fn revision(&self) -> Option<u64> {
+        self.header("kvorum-revision")?.parse().ok()
+    }
+
+    pub fn json(&self) -> Value {
+        serde_json::from_str(&self.body).unwrap()
+    }
+}
+
+/// A stream of server-sent events.
+pub struct V1Events(Body);
+
+impl V1Events {
+    /// The name, the data and the ID of the next complete event.
+    pub async fn next(&mut self) -> Option<(String, Value, Option<String>)> {
+        let (mut name, mut data, mut id) = (String::new(), String::new(), None);
+        loop {
+            let line = self.0.next_line().await.ok()??;
+            match line.split_once(": ") {
+                Some(("event", text)) => name = text.to_owned(),
+                Some(("data", text)) => data = text.to_owned(),
+                Some(("id", text)) => id = Some(text.to_owned()),
+                _ if line.is_empty() && !data.is_empty() => {
+                    return Some((name, serde_json::from_str(&data).unwrap(), id));
+                }
+                _ => {}
+            }
+        }
+    }
+}
+
 fn broken(error: impl ToString) -> Status {
     Status::unavailable(error.to_string())
 }
@@ -119,14 +162,26 @@ impl Wire {
         }
     }
 
-    /// Sends an HTTP/1.0 request, so that the body of the response has no chunks. Returns its status and body.
+    /// Returns the status and the body of the response.
     async fn http(&self, route: Route, verb: &str, path: &str, body: &str) -> Result<(u16, Body), Status> {
+        let (status, _, body) = self.exchange(route, &format!("{verb} {path}"), "", body).await?;
+        Ok((status, body))
+    }
+
+    /// Sends `METHOD PATH` with HTTP/1.0, so that the body of the response has no chunks. Returns its status, headers and body.
+    async fn exchange(
+        &self,
+        route: Route,
+        request_line: &str,
+        headers: &str,
+        body: &str,
+    ) -> Result<(u16, Vec<String>, Body), Status> {
         let address = &self.addresses[route.member];
         let connected = TcpStream::connect(address).await;
         let mut stream = connected.map_err(|error| Outcome::NotApplied.mark(broken(error)))?;
         let (length, micros) = (body.len(), route.deadline.as_micros());
         let request = format!(
-            "{verb} {path} HTTP/1.0\r\nhost: {address}\r\ngrpc-timeout: {micros}u\r\ncontent-length: {length}\r\n\r\n{body}"
+            "{request_line} HTTP/1.0\r\nhost: {address}\r\n{headers}grpc-timeout: {micros}u\r\ncontent-length: {length}\r\n\r\n{body}"
         );
         stream.write_all(request.as_bytes()).await.map_err(broken)?;
         let mut lines = BufReader::with_capacity(1 << 18, stream).lines();
@@ -138,8 +193,29 @@ impl Wire {
                 .ok_or_else(|| broken("no response"))
         };
         let status = line().await?.split(' ').nth(1).unwrap().parse().unwrap();
-        while !line().await?.is_empty() {}
-        Ok((status, lines))
+        let mut head = vec![line().await?];
+        while head.last().is_some_and(|last| !last.is_empty()) {
+            head.push(line().await?);
+        }
+        Ok((status, head, lines))
+    }
+
+    /// Calls a route of `/v1` whose response has one line.
+    pub async fn v1(&self, route: Route, line: &str, headers: &str, body: &str) -> Result<V1Answer, Status> {
+        let exchange = async {
+            let (status, head, mut body) = self.exchange(route, line, headers, body).await?;
+            let body = body.next_line().await.map_err(broken)?.unwrap_or_default();
+            assert!(!matches!(status, 400 | 500), "{line}: {body}");
+            let answer = V1Answer { status, head, body };
+            let is_whole = answer.header("content-length") == Some(&answer.body.len().to_string());
+            is_whole.then_some(answer).ok_or_else(|| broken("half a body"))
+        };
+        timeout(route.deadline, exchange).await.map_err(broken)?
+    }
+
+    pub async fn v1_events(&self, route: Route, line: &str, headers: &str) -> Option<V1Events> {
+        let (status, _, body) = self.exchange(route, line, headers, "").await.ok()?;
+        (status == 200).then_some(V1Events(body))
     }
 
     /// Calls a REST route. Returns the status and the body.

@@ -1,0 +1,155 @@
+//! Writes server-sent events, as the HTML standard defines them, no faster than the client reads.
+//!
+//! The data of an event is one line of JSON, which leaves in small pieces. Its ID follows it, so even a careless client never
+//! resumes after an event that it has received only in part.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use kvorum_model::{Event, EventKind, KeyValue, Revision};
+use tokio::sync::mpsc;
+use tonic::Status;
+
+use super::bookmark::Bookmark;
+use super::{Failure, json};
+
+/// The text is sent as soon as it has this many bytes.
+const FLUSH_BYTES: usize = 4 * 1024;
+/// Tells an `EventSource` to reconnect after a second.
+const PREAMBLE: &str = "retry: 1000\n\n";
+/// How long the last event of a stream waits for its client.
+const END_PATIENCE: Duration = Duration::from_secs(1);
+
+/// The ID of the event `reset`. A client that resumes with it has only some of the present keys.
+pub(super) const INCOMPLETE: &str = "incomplete";
+
+/// The pieces of a response. An error breaks the response off.
+pub(super) type Pieces = mpsc::Receiver<Result<Bytes, Status>>;
+
+pub(super) struct Events {
+    pieces: mpsc::Sender<Result<Bytes, Status>>,
+    unsent: String,
+    is_within_event: bool,
+}
+
+impl Events {
+    pub(super) fn new() -> (Events, Pieces) {
+        let (sender, pieces) = mpsc::channel(1);
+        let events = Events {
+            pieces: sender,
+            unsent: PREAMBLE.to_owned(),
+            is_within_event: false,
+        };
+        (events, pieces)
+    }
+
+    /// Completes when the client has disconnected.
+    pub(super) fn closed(&self) -> impl Future<Output = ()> + use<> {
+        let pieces = self.pieces.clone();
+        async move { pieces.closed().await }
+    }
+
+    /// Announces the present keys.
+    pub(super) fn reset(&mut self, reason: &str) {
+        self.begin("reset", &format!(r#""reason":"{reason}""#));
+        self.finish(Some(INCOMPLETE));
+    }
+
+    pub(super) async fn key(&mut self, kv: &KeyValue) {
+        self.begin("key", "");
+        self.write(json::record(kv)).await;
+        self.finish(None);
+    }
+
+    /// Says that the client's copy is that of a revision. `name` is `ready` or `heartbeat`.
+    pub(super) fn mark(&mut self, name: &str, bookmark: Bookmark) {
+        self.begin(name, &format!(r#""revision":{}"#, bookmark.revision));
+        self.finish(Some(&bookmark.to_string()));
+    }
+
+    /// Adds a change to the event of its revision, which begins with the first one.
+    pub(super) async fn change(&mut self, Event { kind, kv, .. }: &Event) {
+        if self.is_within_event {
+            self.unsent += ",";
+        } else {
+            self.begin_revision(kv.mod_revision);
+        }
+        match kind {
+            EventKind::Put => {
+                self.unsent += r#"{"type":"put","#;
+                self.write(json::record(kv)).await;
+            }
+            EventKind::Delete => {
+                self.unsent += r#"{"type":"delete","#;
+                self.write(json::field("key", &kv.key)).await;
+            }
+        }
+        self.unsent += "}";
+    }
+
+    /// Ends the event of a revision, after its last [change](Events::change).
+    pub(super) fn finish_revision(&mut self, bookmark: Bookmark) {
+        assert!(self.is_within_event, "a revision has at least one change");
+        self.unsent += "]";
+        self.finish(Some(&bookmark.to_string()));
+    }
+
+    /// Sends all text so far. A caller that is canceled here loses none of it.
+    pub(super) async fn flush(&mut self) {
+        if self.unsent.is_empty() {
+            return;
+        }
+        // Without a client, the text is dropped, and the owner of the stream learns that from `closed`.
+        let place = self.pieces.reserve().await;
+        let text = std::mem::take(&mut self.unsent);
+        if let Ok(place) = place {
+            place.send(Ok(text.into()));
+        }
+    }
+
+    /// Ends the stream, and tells the client why. Half an event cannot be taken back, so the response then breaks off.
+    pub(super) async fn end(self, failure: &Failure) {
+        let last = match self.is_within_event {
+            true => Err(Status::unavailable("the stream ended within an event")),
+            false => Ok((self.unsent + &end_event(failure)).into()),
+        };
+        // A client that does not read gets no reason.
+        drop(self.pieces.send_timeout(last, END_PATIENCE).await);
+    }
+
+    fn begin_revision(&mut self, revision: Revision) {
+        self.begin("change", &format!(r#""revision":{revision},"changes":["#));
+    }
+
+    fn begin(&mut self, name: &str, fields: &str) {
+        self.is_within_event = true;
+        self.unsent.extend(["event: ", name, "\ndata: {", fields]);
+    }
+
+    fn finish(&mut self, id: Option<&str>) {
+        self.unsent += "}\n";
+        if let Some(id) = id {
+            self.unsent.extend(["id: ", id, "\n"]);
+        }
+        self.unsent += "\n";
+        self.is_within_event = false;
+    }
+
+    async fn write(&mut self, pieces: impl Iterator<Item = String>) {
+        for piece in pieces {
+            self.unsent += &piece;
+            if self.unsent.len() >= FLUSH_BYTES {
+                self.flush().await;
+            }
+        }
+    }
+}
+
+/// A whole stream that only says why it ends.
+pub(super) fn only_end(failure: &Failure) -> String {
+    PREAMBLE.to_owned() + &end_event(failure)
+}
+
+fn end_event(failure: &Failure) -> String {
+    format!("event: end\ndata: {}\n\n", failure.to_json(false))
+}

@@ -1,0 +1,222 @@
+//! The errors of this API: an HTTP status, a stable code, a message with advice, and the outcome of a write.
+
+use http::header::WWW_AUTHENTICATE;
+use http::{HeaderValue, Response, StatusCode};
+use kvorum_model::Revision;
+use kvorum_proto::{EtcdError, OUTCOME, Outcome, Reason};
+use tonic::body::Body;
+use tonic::{Code, Status};
+
+use super::{REVISION, json};
+use crate::answers::in_json_text;
+use crate::bodies::Failed;
+
+/// What a client can do about an error follows from its kind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Invalid,
+    FutureRevision,
+    AuthenticationOff,
+    Unauthenticated,
+    PermissionDenied,
+    NotFound,
+    LeaseNotFound,
+    NoSuchRoute,
+    MethodNotAllowed,
+    LockHeld,
+    Compacted,
+    ConditionFailed,
+    TooLarge,
+    Overloaded,
+    Internal,
+    Unavailable,
+    NotPrimary,
+    NoSpace,
+}
+
+/// The HTTP status and the code of each kind.
+pub(crate) const KINDS: [(Kind, u16, &str); 18] = [
+    (Kind::Invalid, 400, "invalid"),
+    (Kind::FutureRevision, 400, "future-revision"),
+    (Kind::AuthenticationOff, 400, "authentication-off"),
+    (Kind::Unauthenticated, 401, "unauthenticated"),
+    (Kind::PermissionDenied, 403, "permission-denied"),
+    (Kind::NotFound, 404, "not-found"),
+    (Kind::LeaseNotFound, 404, "lease-not-found"),
+    (Kind::NoSuchRoute, 404, "no-such-route"),
+    (Kind::MethodNotAllowed, 405, "method-not-allowed"),
+    (Kind::LockHeld, 409, "lock-held"),
+    (Kind::Compacted, 410, "compacted"),
+    (Kind::ConditionFailed, 412, "condition-failed"),
+    (Kind::TooLarge, 413, "too-large"),
+    (Kind::Overloaded, 429, "overloaded"),
+    (Kind::Internal, 500, "internal"),
+    (Kind::Unavailable, 503, "unavailable"),
+    (Kind::NotPrimary, 503, "not-primary"),
+    (Kind::NoSpace, 507, "no-space"),
+];
+
+const LOG_IN: &str = "get a token from POST /v1/login, and send it as `Authorization: Bearer TOKEN`";
+const NEW_LEASE: &str = "the lease has expired or was revoked, so grant a new one";
+const OTHER_MEMBER: &str = "try again, preferably at another member";
+const SMALLER: &str = "send less data, or raise --request-bytes-max (with etcd's flags: --max-request-bytes)";
+
+/// The kinds of etcd's errors, and their advice. Only their texts identify them, because locks report most as `Unknown`.
+#[rustfmt::skip]
+const OF_ETCD: [(EtcdError, Kind, &str); 19] = [
+    // This comes first, because its text can quote any key.
+    (EtcdError::NoSpace, Kind::NoSpace, "`kvorum doctor` says how to make room"),
+    (EtcdError::NoUser, Kind::Unauthenticated, LOG_IN),
+    (EtcdError::InvalidToken, Kind::Unauthenticated, LOG_IN),
+    (EtcdError::OldAuthRevision, Kind::Unauthenticated, LOG_IN),
+    (EtcdError::NameNotFound, Kind::Unauthenticated, LOG_IN),
+    (EtcdError::AuthenticationFailed, Kind::Unauthenticated, "check the user and the password"),
+    (EtcdError::AuthenticationOff, Kind::AuthenticationOff, "send requests without a token"),
+    (EtcdError::PermissionDenied, Kind::PermissionDenied, "the user needs a role with permission for these keys"),
+    (EtcdError::LeaseNotFound, Kind::LeaseNotFound, NEW_LEASE),
+    (EtcdError::LockExpired, Kind::LeaseNotFound, NEW_LEASE),
+    (EtcdError::Compacted, Kind::Compacted, "read the current revision, and begin a list at its first page"),
+    (EtcdError::FutureRevision, Kind::FutureRevision, "read an earlier revision"),
+    (EtcdError::RequestTooLarge, Kind::TooLarge, SMALLER),
+    (EtcdError::TooManyRequests, Kind::Overloaded, "try again later"),
+    (EtcdError::Learner, Kind::Unavailable, OTHER_MEMBER),
+    (EtcdError::NoLeader, Kind::Unavailable, OTHER_MEMBER),
+    (EtcdError::LeaderChanged, Kind::Unavailable, OTHER_MEMBER),
+    (EtcdError::TimedOut, Kind::Unavailable, OTHER_MEMBER),
+    (EtcdError::Stopped, Kind::Unavailable, OTHER_MEMBER),
+];
+
+/// Why a request failed.
+#[derive(Debug)]
+pub(crate) struct Failure {
+    pub(super) kind: Kind,
+    message: String,
+    pub(super) outcome: Outcome,
+    /// The revision at which a key was missing, or a condition was false.
+    revision: Option<Revision>,
+}
+
+impl Failure {
+    /// A failure that has changed nothing.
+    pub(crate) fn new(kind: Kind, message: impl Into<String>) -> Failure {
+        Failure {
+            kind,
+            message: message.into(),
+            outcome: Outcome::NotApplied,
+            revision: None,
+        }
+    }
+
+    pub(super) fn invalid(message: impl Into<String>) -> Failure {
+        Failure::new(Kind::Invalid, message)
+    }
+
+    pub(super) fn lease_not_found() -> Failure {
+        Failure::new(Kind::LeaseNotFound, format!("lease not found; {NEW_LEASE}"))
+    }
+
+    pub(super) fn at(self, revision: Revision) -> Failure {
+        Failure {
+            revision: Some(revision),
+            ..self
+        }
+    }
+
+    pub(super) fn with_outcome(self, outcome: Outcome) -> Failure {
+        Failure { outcome, ..self }
+    }
+
+    fn status_and_code(&self) -> (StatusCode, &'static str) {
+        let row = KINDS.iter().find(|(kind, ..)| *kind == self.kind);
+        let (_, status, code) = row.expect("each kind has a row");
+        (StatusCode::from_u16(*status).expect("three digits"), code)
+    }
+
+    pub(super) fn to_json(&self, is_write: bool) -> String {
+        let (_, code) = self.status_and_code();
+        let message = json::escaped(&self.message);
+        let outcome = match is_write {
+            true => format!(r#","outcome":"{}""#, self.outcome.as_str()),
+            false => String::new(),
+        };
+        format!(r#"{{"code":"{code}","message":"{message}"{outcome}}}"#)
+    }
+
+    pub(super) fn into_response(self, is_write: bool) -> Response<Body> {
+        let mut response = in_json_text(self.to_json(is_write));
+        (*response.status_mut(), _) = self.status_and_code();
+        let headers = response.headers_mut();
+        if is_write {
+            headers.insert(OUTCOME, HeaderValue::from_static(self.outcome.as_str()));
+        }
+        if let Some(revision) = self.revision {
+            headers.insert(REVISION, revision.into());
+        }
+        if self.kind == Kind::Unauthenticated {
+            headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+        }
+        response
+    }
+}
+
+impl From<Status> for Failure {
+    fn from(status: Status) -> Failure {
+        let text = status.message();
+        let cause = ["etcdserver: ", "mvcc: ", "kvorum: "]
+            .iter()
+            .fold(text, |text, prefix| text.strip_prefix(prefix).unwrap_or(text));
+        let failure = match OF_ETCD.iter().find(|(error, ..)| error.is_in(text)) {
+            Some((_, kind, advice)) => {
+                let cause = cause.strip_suffix("; try again").unwrap_or(cause);
+                Failure::new(*kind, format!("{cause}; {advice}"))
+            }
+            None => Failure::new(kind_of(&status), cause),
+        };
+        // As on the gRPC port, each error after a proposal has an outcome of its own.
+        failure.with_outcome(Outcome::of(&status).unwrap_or(Outcome::NotApplied))
+    }
+}
+
+impl From<Failed> for Failure {
+    fn from(failed: Failed) -> Failure {
+        match failed {
+            Failed::Status(status) => status.into(),
+            Failed::BodyTooLarge(bytes_max) => Failure::new(
+                Kind::TooLarge,
+                format!("the body is larger than {bytes_max} bytes; {SMALLER}"),
+            ),
+            Failed::Precondition => Failure::new(Kind::ConditionFailed, crate::precondition::FALSE),
+        }
+    }
+}
+
+/// The kind of an error that kvorum has worded itself. Such a text has its own advice.
+fn kind_of(status: &Status) -> Kind {
+    if matches!(
+        Reason::of(status),
+        Some(Reason::WritesElsewhere | Reason::OnlyLocalReads)
+    ) {
+        return Kind::NotPrimary;
+    }
+    match status.code() {
+        Code::InvalidArgument | Code::OutOfRange | Code::FailedPrecondition => Kind::Invalid,
+        Code::Unauthenticated => Kind::Unauthenticated,
+        Code::PermissionDenied => Kind::PermissionDenied,
+        Code::ResourceExhausted => Kind::Overloaded,
+        Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled | Code::Unknown => Kind::Unavailable,
+        _ => Kind::Internal,
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_openapi_document_lists_each_code() {
+        let document: serde_json::Value = serde_json::from_str(crate::rest::OPENAPI).unwrap();
+        let listed = &document["components"]["schemas"]["Failure"]["properties"]["code"]["enum"];
+        assert_eq!(*listed, serde_json::json!(KINDS.map(|(_, _, code)| code)));
+    }
+}

@@ -1,0 +1,96 @@
+//! Grants, inspects, renews and revokes leases.
+
+use std::fmt;
+
+use http::StatusCode;
+use kvorum_proto::etcdserverpb as pb;
+use serde_json::json;
+
+use super::call::Call;
+use super::keys::with_revision;
+use super::query::Query;
+use super::{Answer, Failure};
+use crate::answers::{in_json_text, json_response};
+
+/// The ID of a lease. It is a hexadecimal string, as on the command line, because JavaScript would round it as a number.
+#[derive(Clone, Copy)]
+pub(super) struct LeaseId(pub(super) i64);
+
+impl LeaseId {
+    pub(super) const NONE: LeaseId = LeaseId(0);
+
+    pub(super) fn of(text: &[u8]) -> Result<LeaseId, Failure> {
+        let text = String::from_utf8_lossy(text);
+        match u64::from_str_radix(&text, 16) {
+            Ok(id) if id != 0 && !text.starts_with('+') => Ok(LeaseId(id as i64)),
+            _ => Err(Failure::invalid(format!(
+                "`{text}` is not a lease ID; send the `id` that POST /v1/leases has returned"
+            ))),
+        }
+    }
+
+    pub(super) fn in_query(query: &Query) -> Result<Option<LeaseId>, Failure> {
+        query.bytes("lease").map(|text| LeaseId::of(&text)).transpose()
+    }
+}
+
+impl fmt::Display for LeaseId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}", self.0)
+    }
+}
+
+pub(super) async fn grant(call: &Call<'_>) -> Answer {
+    let ttl = call.query.ttl_s()?;
+    let request = pb::LeaseGrantRequest {
+        ttl: ttl.ok_or_else(|| Failure::invalid("`ttl` is missing; add for example ?ttl=30s"))?,
+        id: 0,
+    };
+    let granted: pb::LeaseGrantResponse = call.grpc("/etcdserverpb.Lease/LeaseGrant", request).await?;
+    with_ttl(LeaseId(granted.id), granted.ttl)
+}
+
+pub(super) async fn renew(call: &Call<'_>) -> Answer {
+    let id = LeaseId::of(&call.name)?;
+    let request = pb::LeaseKeepAliveRequest { id: id.0 };
+    let renewed: pb::LeaseKeepAliveResponse =
+        call.grpc("/etcdserverpb.Lease/LeaseKeepAlive", request).await?;
+    if renewed.ttl <= 0 {
+        return Err(Failure::lease_not_found());
+    }
+    with_ttl(id, renewed.ttl)
+}
+
+pub(super) async fn inspect(call: &Call<'_>) -> Answer {
+    let id = LeaseId::of(&call.name)?;
+    let request = pb::LeaseTimeToLiveRequest { id: id.0, keys: true };
+    let lease: pb::LeaseTimeToLiveResponse =
+        call.grpc("/etcdserverpb.Lease/LeaseTimeToLive", request).await?;
+    if lease.ttl < 0 {
+        return Err(Failure::lease_not_found());
+    }
+
+    let mut body = format!(
+        r#"{{"id":"{id}","ttl":{},"remaining":{},"keys":["#,
+        lease.granted_ttl, lease.ttl
+    );
+    for (at, key) in lease.keys.iter().enumerate() {
+        body += if at == 0 { "{" } else { ",{" };
+        body.extend(super::json::field("key", key));
+        body += "}";
+    }
+    Ok(in_json_text(body + "]}"))
+}
+
+pub(super) async fn revoke(call: &Call<'_>) -> Answer {
+    let request = pb::LeaseRevokeRequest {
+        id: LeaseId::of(&call.name)?.0,
+    };
+    let revoked: pb::LeaseRevokeResponse = call.grpc("/etcdserverpb.Lease/LeaseRevoke", request).await?;
+    Ok(with_revision(revoked.header.unwrap_or_default().revision))
+}
+
+fn with_ttl(id: LeaseId, ttl_s: i64) -> Answer {
+    let body = json!({ "id": id.to_string(), "ttl": ttl_s });
+    Ok(json_response(StatusCode::OK, &body))
+}

@@ -1,0 +1,102 @@
+//! The parameters of a URL. As in an HTML form, `+` stands for a space.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use kvorum_model::limits::LEASE_TTL_S_MAX;
+
+use super::Failure;
+use crate::bodies::percent_decoded;
+
+pub(super) struct Query(Vec<(String, Bytes)>);
+
+impl Query {
+    pub(super) fn parse(query: &str) -> Result<Query, Failure> {
+        let decode = |pair: &str| {
+            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+            let value = percent_decoded(&value.replace('+', " ")).ok_or_else(|| {
+                Failure::invalid(format!(
+                    "`{name}` has a % without two hexadecimal digits; write a percent sign as %25"
+                ))
+            })?;
+            Ok((name.to_owned(), value.into()))
+        };
+        let pairs = query.split('&').filter(|pair| !pair.is_empty());
+        pairs.map(decode).collect::<Result<_, _>>().map(Query)
+    }
+
+    /// Refuses other parameters than these, and a parameter that is given twice.
+    pub(super) fn allow_only(&self, known: &[&str]) -> Result<(), Failure> {
+        for (at, (name, _)) in self.0.iter().enumerate() {
+            if !known.contains(&name.as_str()) {
+                let known = match known {
+                    [] => "none".to_owned(),
+                    known => known.join(", "),
+                };
+                return Err(Failure::invalid(format!(
+                    "unknown parameter `{name}` (this request takes: {known}); in a key, write ? as %3F and & as %26"
+                )));
+            }
+            if self.0[..at].iter().any(|(earlier, _)| earlier == name) {
+                return Err(Failure::invalid(format!("`{name}` is given twice; remove one")));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.bytes(name).is_some()
+    }
+
+    pub(super) fn bytes(&self, name: &str) -> Option<Bytes> {
+        let (_, value) = self.0.iter().find(|(known, _)| known == name)?;
+        Some(value.clone())
+    }
+
+    /// Parses a parameter if it is given. `expected` describes its form for the error.
+    pub(super) fn parsed<T>(
+        &self,
+        name: &str,
+        expected: &str,
+        parse: impl FnOnce(&str) -> Option<T>,
+    ) -> Result<Option<T>, Failure> {
+        let Some(value) = self.bytes(name) else {
+            return Ok(None);
+        };
+        let text = String::from_utf8_lossy(&value);
+        match parse(&text) {
+            Some(parsed) => Ok(Some(parsed)),
+            None => Err(Failure::invalid(format!(
+                "`{name}` is `{text}`, but must be {expected}"
+            ))),
+        }
+    }
+
+    pub(super) fn positive(&self, name: &str) -> Result<Option<i64>, Failure> {
+        let parse = |text: &str| text.parse().ok().filter(|number| *number > 0);
+        self.parsed(name, "a whole number greater than 0", parse)
+    }
+
+    pub(super) fn duration(&self, name: &str) -> Result<Option<Duration>, Failure> {
+        self.parsed(name, "a duration such as 500ms, 30s or 5m", parse_duration)
+    }
+
+    /// The parameter `ttl`, in seconds.
+    pub(super) fn ttl_s(&self) -> Result<Option<i64>, Failure> {
+        let parse = |text: &str| {
+            let ttl = parse_duration(text).filter(|ttl| ttl.subsec_nanos() == 0)?;
+            let ttl_s = i64::try_from(ttl.as_secs()).ok()?;
+            (1..=LEASE_TTL_S_MAX).contains(&ttl_s).then_some(ttl_s)
+        };
+        let expected = format!("a whole number of seconds from 1 to {LEASE_TTL_S_MAX}, such as 30s or 5m");
+        self.parsed("ttl", &expected, parse)
+    }
+}
+
+/// A number without a unit means seconds, as on the command line.
+fn parse_duration(text: &str) -> Option<Duration> {
+    match text.parse() {
+        Ok(seconds) => Some(Duration::from_secs(seconds)),
+        Err(_) => humantime::parse_duration(text).ok(),
+    }
+}
