@@ -50,6 +50,11 @@ impl Opened {
         let version = Version::read(&home.tree())?;
         stated.check_files(home.number, &version, &home.tables())?;
         stated.check_values(&home.values())?;
+        // Many ways to copy files leave out an empty directory.
+        if version.tables.is_empty() && !home.tables().exists() {
+            fs::create_dir(home.tables())
+                .map_err(|error| Fault::io(format_args!("making {}", home.tables().display()), &error))?;
+        }
         home.sync_pointers()?;
 
         let next_id = layout::numbered(&home.tables(), "")?
