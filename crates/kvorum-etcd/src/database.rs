@@ -62,6 +62,15 @@ pub struct Converted<S: Store> {
 }
 
 impl Database {
+    /// Whether a file provably has no keys, because etcd has stopped before it created their bucket.
+    pub fn is_blank(file: File) -> bool {
+        if file.metadata().is_ok_and(|metadata| metadata.len() == 0) {
+            return true;
+        }
+        let buckets = Reader::open(file).and_then(|reader| reader.buckets());
+        buckets.is_ok_and(|buckets| buckets.iter().all(|(name, _)| name != schema::KEY))
+    }
+
     /// Checks the size and the list of buckets.
     pub fn open(file: File) -> Result<Database, Error> {
         let reader = Reader::open(file)?;

@@ -84,6 +84,22 @@ pub(crate) fn fence(options: &MemberOptions) {
         // The next start tries again.
         let _ = FENCED.write_text(&places.data, "");
     }
+    remove_blank_database(&usual.with_file_name("snap").join("db"));
+}
+
+/// etcd creates its database before it meets the fence. A script that copies this file as a backup would succeed, and save nothing.
+fn remove_blank_database(database: &Path) {
+    if fs::File::open(database).is_ok_and(kvorum_etcd::Database::is_blank) {
+        match fs::remove_file(database) {
+            Ok(()) => {
+                tracing::info!(file = %database.display(), "removed the empty database of a failed start of etcd")
+            }
+            Err(error) => tracing::warn!(
+                "cannot remove {}: {error}; it has no keys, so a copy of it is no backup",
+                database.display()
+            ),
+        }
+    }
 }
 
 /// For data that moves away without its fence. A start on it would otherwise report that `member` was deleted.

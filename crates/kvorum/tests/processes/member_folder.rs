@@ -91,6 +91,7 @@ async fn member_folder_has_the_member_and_kept_data_is_in_nobodys_way() {
         .shell("rm -r data/member; mv saved data/member; mkdir data/member/snap; touch data/member/snap/db")
         .await;
     machine.serves(1).await;
+    machine.shell("test ! -e data/member/snap/db").await;
 
     let member = &machine.0.members[0];
     let data = format!("--data-dir={}", member.data_dir.display());
@@ -153,4 +154,14 @@ async fn deletion_of_only_etcds_folders_is_refused_with_both_ways_on() {
         machine.follow(way).await;
         machine.serves(keys).await;
     }
+}
+
+#[tokio::test]
+async fn copy_without_its_empty_directories_starts() {
+    let mut machine = Machine::new().await;
+    machine.serves(0).await;
+    machine
+        .shell("find data/member -type d -empty -print -delete | grep tables")
+        .await;
+    machine.serves(1).await;
 }
