@@ -237,7 +237,7 @@ conditions! {
         scope: Scope::Shared,
         problem: "The cluster does not continue the backup in {details}.",
         cause: "The members may run on old copies of their disks, or an empty cluster may have taken the place of a lost one.",
-        advice: "To get those writes back, recover from the backup on a member's machine, which sets the present data aside. If they belong to another cluster, give this one a new backup-to.",
+        advice: "To get those writes back, recover from the backup on a member's machine, which sets the present data aside. If they belong to another cluster or to a rehearsal, give this one a new backup-to.",
         command: "kvorum recover --from {argument}",
         ..critical("backup-ahead")
     },
