@@ -3,7 +3,8 @@
 use http::header::{IF_MATCH, IF_NONE_MATCH};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use kvorum_model::{
-    Command, Compare, CompareResult, CompareTarget, KeyRange, Reply, RequestOp, Revision, TxnRequest,
+    Command, Compare, CompareResult, CompareTarget, KeyRange, Reply, RequestOp, ResponseOp, Revision,
+    TxnRequest,
 };
 use kvorum_proto::Outcome;
 use tonic::Status;
@@ -42,26 +43,20 @@ pub(crate) struct Precondition {
 
 impl Precondition {
     pub(crate) fn of(headers: &HeaderMap) -> Result<Precondition, Status> {
-        let if_match = match tags(headers, IF_MATCH)?[..] {
+        let if_match = match tags(headers, IF_MATCH)[..] {
             [] => None,
             ["*"] => Some(Test::IsNot(MISSING)),
-            [tag] => Some(Test::Is(revision_of(tag).ok_or_else(|| {
-                invalid(format!(
-                    "If-Match has {tag}, but an ETag of kvorum is a revision such as \"17\"; if a proxy has changed \
-                     the ETag, send the key's mod_revision"
-                ))
-            })?)),
+            [tag] => Some(Test::Is(revision_of(tag)?)),
             _ => return Err(invalid("If-Match has several ETags; send one".to_owned())),
         };
-        // No key has a tag that kvorum cannot have issued, so such a tag excludes nothing.
         let excluded = |tag| match tag {
-            "*" => Some(Test::Is(MISSING)),
+            "*" => Ok(Test::Is(MISSING)),
             tag => revision_of(tag).map(Test::IsNot),
         };
-        let if_none_match = tags(headers, IF_NONE_MATCH)?.into_iter().filter_map(excluded);
+        let if_none_match = tags(headers, IF_NONE_MATCH).into_iter().map(excluded);
         Ok(Precondition {
             if_match,
-            if_none_match: if_none_match.collect(),
+            if_none_match: if_none_match.collect::<Result<_, _>>()?,
         })
     }
 
@@ -73,7 +68,7 @@ impl Precondition {
         self.if_none_match.iter().all(|test| test.holds(mod_revision))
     }
 
-    /// Makes a command depend on the precondition for `key`, in one transaction. [`Precondition::unwrap`] reads its reply.
+    /// Makes a command depend on the precondition for `key`, in one transaction. [`Precondition::guarded_reply`] reads its reply.
     pub(crate) fn guard(&self, key: &[u8], command: Command) -> Command {
         if *self == Precondition::default() {
             return command;
@@ -108,8 +103,7 @@ impl Precondition {
     }
 
     /// The reply to the command that was [guarded](Precondition::guard); `None` if the precondition was false.
-    pub(crate) fn unwrap(&self, reply: Reply) -> Option<Reply> {
-        use kvorum_model::ResponseOp;
+    pub(crate) fn guarded_reply(&self, reply: Reply) -> Option<Reply> {
         match reply {
             Reply::Txn(mut guard) if *self != Precondition::default() => match guard.responses.pop()? {
                 ResponseOp::Put(put) => Some(Reply::Put(put)),
@@ -137,24 +131,24 @@ pub(crate) fn entity_tag(mod_revision: Revision) -> HeaderValue {
     HeaderValue::try_from(format!("\"{mod_revision}\"")).expect("a number in quotes is a header value")
 }
 
-fn tags(headers: &HeaderMap, name: HeaderName) -> Result<Vec<&str>, Status> {
-    let mut tags = Vec::new();
-    for value in headers.get_all(&name) {
-        let text = value.to_str().unwrap_or_default();
-        tags.extend(text.split(',').map(str::trim));
-    }
-    // An unset variable in a script must not turn a conditional write into an unconditional one.
-    if tags.iter().any(|tag| tag.trim_matches('"').is_empty()) {
-        return Err(invalid(format!("{name} has an empty ETag; send an ETag or *")));
-    }
-    Ok(tags)
+fn tags(headers: &HeaderMap, name: HeaderName) -> Vec<&str> {
+    let values = headers.get_all(name).into_iter();
+    let lists = values.map(|value| value.to_str().unwrap_or_default());
+    lists.flat_map(|list| list.split(',').map(str::trim)).collect()
 }
 
-/// A weak tag counts like a strong one, because nginx weakens the tag of a response that it compresses.
-fn revision_of(tag: &str) -> Option<Revision> {
-    let tag = tag.strip_prefix("W/").unwrap_or(tag).trim_matches('"');
-    let bare = ENCODINGS.iter().find_map(|suffix| tag.strip_suffix(suffix));
-    bare.unwrap_or(tag).parse().ok().filter(|revision| *revision > 0)
+/// A weak tag counts like a strong one, because nginx weakens the tag of a response that it compresses. A tag that kvorum cannot
+/// have issued is refused: an unset variable or a `"*"` in quotes must not make a write unconditional.
+fn revision_of(tag: &str) -> Result<Revision, Status> {
+    let content = tag.strip_prefix("W/").unwrap_or(tag).trim_matches('"');
+    let bare = ENCODINGS.iter().find_map(|suffix| content.strip_suffix(suffix));
+    match bare.unwrap_or(content).parse() {
+        Ok(revision) if revision > 0 => Ok(revision),
+        _ => Err(invalid(format!(
+            "the precondition has `{tag}`, but needs * or a revision in quotes such as \"17\"; if a proxy has changed \
+             the ETag, send the key's mod_revision"
+        ))),
+    }
 }
 
 fn invalid(text: String) -> Status {
@@ -185,14 +179,14 @@ mod tests {
             verdicts(IF_NONE_MATCH, "\"17\", \"18\""),
             Some([true, false, false])
         );
-        assert_eq!(verdicts(IF_NONE_MATCH, "\"other\""), Some([true; 3]));
     }
 
     #[test]
     fn a_tag_that_cannot_be_checked_is_refused() {
-        for tag in ["", "\"\"", "\"0\"", "\"-1\"", "\"other\"", "\"17\", \"18\""] {
+        for tag in ["", "\"\"", "\"0\"", "\"-1\"", "\"other\"", "\"*\"", "W/*"] {
             assert_eq!(verdicts(IF_MATCH, tag), None, "{tag}");
+            assert_eq!(verdicts(IF_NONE_MATCH, tag), None, "{tag}");
         }
-        assert_eq!(verdicts(IF_NONE_MATCH, ""), None);
+        assert_eq!(verdicts(IF_MATCH, "\"17\", \"18\""), None);
     }
 }

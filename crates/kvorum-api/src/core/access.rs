@@ -435,22 +435,10 @@ impl Core {
         Ok(seen)
     }
 
-    /// The lease that a key had before the write at `revision`; 0 for none. This checks no permission, so the result must not
-    /// reach the caller.
-    pub async fn lease_before(&self, key: Bytes, revision: Revision) -> Result<i64, Status> {
-        let request = RangeRequest {
-            range: KeyRange::point(key),
-            revision: revision - 1,
-            ..RangeRequest::default()
-        };
-        let read = self.reads.long(move |state| state.range(&request, usize::MAX));
-        Ok(read.await?.answer.kvs.first().map_or(0, |kv| kv.lease))
-    }
-
-    /// Whether a lease exists and has no keys. This checks no permission either.
-    pub async fn is_unused_lease(&self, id: i64) -> Result<bool, Status> {
+    /// Whether a lease has other keys than `key`; `None` if there is no such lease. This names no key, and checks no permission.
+    pub async fn lease_has_other_keys(&self, id: i64, key: &[u8]) -> Result<Option<bool>, Status> {
         let keys = self.reads.lease_keys(id).await?.answer;
-        Ok(keys.is_some_and(|keys| keys.is_empty()))
+        Ok(keys.map(|keys| keys.iter().any(|other| *other != key)))
     }
 
     /// All leases. The caller needs read permission for the keys of all leases.

@@ -143,7 +143,7 @@ pub(crate) async fn create(core: &Core, request: Request<Incoming>) -> Answer {
     let key = put.key.clone();
     let command = precondition.guard(&key, Command::Txn(create_txn(put, keys_max)));
     let reply = written(core, &context, command).await?;
-    match precondition.unwrap(reply).ok_or(Failed::Precondition)? {
+    match precondition.guarded_reply(reply).ok_or(Failed::Precondition)? {
         Reply::Txn(reply) => match created(&reply) {
             Created::New => Ok(plain(201, "key created successfully!")),
             Created::Exists => Err(failure(409, "key already exists").not_applied()),
@@ -269,7 +269,7 @@ pub(crate) async fn delete(core: &Core, request: &Request<Incoming>, id: &str) -
         prev_kv: false,
     });
     let reply = written(core, &context, precondition.guard(key.as_bytes(), command)).await?;
-    match precondition.unwrap(reply).ok_or(Failed::Precondition)? {
+    match precondition.guarded_reply(reply).ok_or(Failed::Precondition)? {
         Reply::DeleteRange(reply) if reply.deleted > 0 => Ok(plain(200, "key deleted successfully")),
         Reply::DeleteRange(_) => Err(not_found().not_applied()),
         _ => Err(unfit()),

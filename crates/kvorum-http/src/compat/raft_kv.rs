@@ -235,7 +235,7 @@ async fn rest_write(
 ) -> Answer {
     let precondition = Precondition::of(headers)?;
     let reply = write(core, context, precondition.guard(key.as_bytes(), command)).await?;
-    precondition.unwrap(reply).ok_or(Failed::Precondition)?;
+    precondition.guarded_reply(reply).ok_or(Failed::Precondition)?;
     Ok(json_response(StatusCode::OK, &json!({})))
 }
 

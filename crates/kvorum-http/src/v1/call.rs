@@ -105,7 +105,7 @@ pub(super) fn with_new_deadline(core: &Core, context: &Context) -> Context {
 }
 
 /// Waits until a member that has restarted has its earlier state again.
-async fn await_state(core: &Core, context: &Context) -> Result<(), Status> {
+pub(super) async fn await_state(core: &Core, context: &Context) -> Result<(), Status> {
     if core.handle.is_ready_for(Readiness::LocalOnly) {
         return Ok(());
     }

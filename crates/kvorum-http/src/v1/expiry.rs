@@ -1,106 +1,88 @@
-//! Keys that expire: `PUT /v1/keys/KEY?ttl=30s`.
+//! Finds the lease for a key that expires: `PUT /v1/keys/KEY?ttl=30s`.
 //!
-//! Each such put grants a lease, moves the key to it, and revokes the lease of the put before. So the key never vanishes between
-//! two puts, a put that fails does not extend its life, and the leases do not pile up.
+//! The ID of that lease is a hash of the key and the TTL. Each repetition of a put therefore finds and renews the same lease, at any
+//! member, so the key never vanishes in between and leases do not pile up.
 //!
-//! The upper half of the ID of such a lease is a hash of its key. A lease with any other ID belongs to an application, and is never
-//! revoked here. Neither is a lease that still has a key. A revocation that fails is harmless, because the lease expires by itself.
-
-use std::time::Duration;
+//! No lease is ever revoked here. A write could attach a key between the check that a lease is unused and its revocation, and would
+//! be lost. An unused lease expires by itself.
 
 use aws_lc_rs::digest::{SHA256, digest};
 use bytes::Bytes;
-use kvorum_api::audit::RequestAudit;
-use kvorum_api::core::Core;
-use kvorum_api::fair::for_this_connection;
-use kvorum_api::grpc::context::Context;
 use kvorum_api::rpc;
-use kvorum_model::{Command, Revision};
-use kvorum_proto::Outcome;
+use kvorum_model::Command;
+use kvorum_model::limits::lease_ttl_s_min;
+use kvorum_node::LeaseAsk;
+use kvorum_proto::{EtcdError, Outcome};
 use tonic::Status;
 
-use super::Failure;
-use super::call::{Call, Written, with_new_deadline};
+use super::call::Call;
 use super::leases::LeaseId;
+use super::{Failure, Kind};
 
-/// How long a response waits for a revocation, which then continues without it.
-const REVOCATION_PATIENCE: Duration = Duration::from_secs(1);
+/// The number of IDs that are tried before a random one. An ID is unusable while its lease has other keys, or is just expiring.
+const CANDIDATES: u64 = 4;
 
-/// Runs `put` with a new lease for its key.
-pub(super) async fn put_expiring<F: Future<Output = Result<Written, Failure>>>(
-    call: &Call<'_>,
-    key: &Bytes,
-    ttl_s: i64,
-    put: impl FnOnce(LeaseId) -> F,
-) -> Result<Written, Failure> {
+/// Returns a lease whose TTL begins now, and that has no other key than `key`. Call it after a read barrier.
+pub(super) async fn lease_for(call: &Call<'_>, key: &Bytes, ttl_s: i64) -> Result<LeaseId, Failure> {
     if call.context.session.is_some() {
         return Err(Failure::invalid(
-            "a put with `ttl` needs several writes, and kvorum-session covers one; use `lease` instead",
+            "a put with `ttl` may need two writes, and kvorum-session covers one; use `lease` instead",
         ));
     }
-    let id = new_lease_id(key);
-    let granted = call
-        .write(rpc!("Lease/LeaseGrant"), Command::LeaseGrant { id, ttl_s })
-        .await;
-    // Whatever has happened to the lease, the key is unchanged.
-    granted.map_err(|status| Failure::from(status).with_outcome(Outcome::NotApplied))?;
-
-    let written = put(LeaseId(id)).await;
-    match &written {
-        Ok(written) => revoke_replaced(call, key, written.revision).await,
-        Err(failure) if failure.outcome == Outcome::NotApplied => {
-            clean_up(call, move |core, context| revoke_if_unused(core, context, id)).await;
+    for candidate in (0..CANDIDATES).chain([random()]) {
+        let id = lease_id(key, ttl_s, candidate);
+        match grant_or_renew(call, key, ttl_s, id).await {
+            Ok(true) => return Ok(LeaseId(id)),
+            Ok(false) => {}
+            // Whatever has happened to the lease, the key is unchanged.
+            Err(status) => return Err(Failure::from(status).with_outcome(Outcome::NotApplied)),
         }
-        // The put may still be applied, and a revocation would then delete the key.
-        Err(_) => {}
     }
-    written
+    Err(Failure::new(
+        Kind::Unavailable,
+        "no lease ID is free for the key; try again",
+    ))
 }
 
-/// Revokes the lease that `key` had before the write at `revision`, if a put with a TTL has granted it.
-pub(super) async fn revoke_replaced(call: &Call<'_>, key: &Bytes, revision: Revision) {
-    let key = key.clone();
-    let revoke = move |core: Core, context| async move {
-        let id = core.lease_before(key.clone(), revision).await?;
-        match id >> 32 == tag_of(&key) {
-            true => revoke_if_unused(core, context, id).await,
-            false => Ok(()),
+/// Returns whether the lease with this ID is usable.
+async fn grant_or_renew(call: &Call<'_>, key: &Bytes, ttl_s: i64, id: i64) -> Result<bool, Status> {
+    let Call { core, context, .. } = call;
+    let mut has_other_keys = core.lease_has_other_keys(id, key).await?;
+    if has_other_keys.is_none() {
+        let grant = Command::LeaseGrant { id, ttl_s };
+        match call.write(rpc!("Lease/LeaseGrant"), grant).await {
+            Ok(_) => return Ok(true),
+            // Another put of the key was faster.
+            Err(status) if EtcdError::AlreadyExists.is_in(status.message()) => {
+                has_other_keys = core.lease_has_other_keys(id, key).await?;
+            }
+            Err(status) => return Err(status),
         }
-    };
-    clean_up(call, revoke).await;
-}
-
-async fn revoke_if_unused(core: Core, context: Context, id: i64) -> Result<(), Status> {
-    if core.is_unused_lease(id).await? {
-        core.revoke_lease(&context, id).await?;
     }
-    Ok(())
+    if has_other_keys != Some(false) {
+        return Ok(false);
+    }
+
+    core.may_renew(context, id).await?;
+    let renewed = core
+        .handle
+        .ask_lease(LeaseAsk::KeepAlive, id, context.deadline)
+        .await?;
+    // Clients of gRPC can choose IDs, so the lease may have another TTL.
+    let ttl_s_min = lease_ttl_s_min(core.handle.state().cluster().election_timeout_ms);
+    Ok(renewed.ttl_s == ttl_s.max(ttl_s_min))
 }
 
-/// Runs a revocation in a task, so that it finishes even if the client disconnects.
-async fn clean_up<F>(call: &Call<'_>, revoke: impl FnOnce(Core, Context) -> F)
-where
-    F: Future<Output = Result<(), Status>> + Send + 'static,
-{
-    let context = Context {
-        session: None,
-        // The revocation changes no key, and its result must not replace that of the request in the audit log.
-        audit: RequestAudit::default(),
-        ..with_new_deadline(call.core, &call.context)
-    };
-    let task = tokio::spawn(for_this_connection(revoke(call.core.clone(), context)));
-    drop(tokio::time::timeout(REVOCATION_PATIENCE, task).await);
-}
-
-fn new_lease_id(key: &[u8]) -> i64 {
-    let mut random = [0; 4];
-    aws_lc_rs::rand::fill(&mut random).expect("the system has randomness");
-    tag_of(key) << 32 | i64::from(u32::from_le_bytes(random))
-}
-
-/// A positive number of 31 bits. It must stay the same across versions, which revoke each other's leases.
-fn tag_of(key: &[u8]) -> i64 {
-    let hash = digest(&SHA256, key);
+/// All versions must compute the same positive number.
+fn lease_id(key: &[u8], ttl_s: i64, candidate: u64) -> i64 {
+    let input = [&ttl_s.to_le_bytes()[..], &candidate.to_le_bytes(), key].concat();
+    let hash = digest(&SHA256, &input);
     let first = hash.as_ref().first_chunk().expect("SHA-256 has 32 bytes");
-    i64::from(u32::from_le_bytes(*first) >> 1).max(1)
+    (i64::from_le_bytes(*first) & i64::MAX).max(1)
+}
+
+fn random() -> u64 {
+    let mut bytes = [0; 8];
+    aws_lc_rs::rand::fill(&mut bytes).expect("the system has randomness");
+    u64::from_le_bytes(bytes)
 }

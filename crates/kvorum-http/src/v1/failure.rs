@@ -35,7 +35,7 @@ pub(crate) enum Kind {
 }
 
 /// The HTTP status and the code of each kind.
-pub(crate) const KINDS: [(Kind, u16, &str); 18] = [
+const KINDS: [(Kind, u16, &str); 18] = [
     (Kind::Invalid, 400, "invalid"),
     (Kind::FutureRevision, 400, "future-revision"),
     (Kind::AuthenticationOff, 400, "authentication-off"),
@@ -91,7 +91,7 @@ const OF_ETCD: [(EtcdError, Kind, &str); 19] = [
 pub(crate) struct Failure {
     pub(super) kind: Kind,
     message: String,
-    pub(super) outcome: Outcome,
+    outcome: Outcome,
     /// The revision at which a key was missing, or a condition was false.
     revision: Option<Revision>,
 }

@@ -1,17 +1,19 @@
 //! Reads, writes and deletes one key. The body is the value.
 
 use bytes::Bytes;
-use http::header::{CONTENT_TYPE, ETAG};
+use http::header::{CONTENT_RANGE, CONTENT_TYPE, ETAG};
 use http::{HeaderValue, Response, StatusCode};
 use http_body_util::Full;
 use kvorum_api::core::access::reads::Answered;
+use kvorum_api::grpc::context::Context;
 use kvorum_api::methods::rpc::Rpc;
 use kvorum_api::rpc;
 use kvorum_model::{Command, DeleteRangeRequest, KeyRange, PutRequest, RangeRequest, Reply, Revision};
 use serde_json::json;
+use tonic::Status;
 use tonic::body::Body;
 
-use super::call::{Call, Written, read};
+use super::call::{Call, Written, await_state, read};
 use super::leases::LeaseId;
 use super::{Answer, Failure, Kind, REVISION, Route, expiry};
 use crate::answers::{holding, json_response};
@@ -53,25 +55,58 @@ pub(super) async fn get(call: &Call<'_>) -> Answer {
 pub(super) async fn put(call: &Call<'_>, value: Bytes) -> Answer {
     let key = key_of(call)?;
     let precondition = Precondition::of(&call.head.headers)?;
-    let put = |LeaseId(lease)| {
-        let request = PutRequest {
-            key: key.clone(),
-            value,
-            lease,
-            ..PutRequest::default()
-        };
-        write_if(call, &precondition, &key, rpc!("KV/Put"), Command::Put(request))
-    };
-    let written = match (call.query.ttl_s()?, LeaseId::in_query(&call.query)?) {
-        (None, lease) => put(lease.unwrap_or(LeaseId::NONE)).await?,
+    if call.head.headers.contains_key(CONTENT_RANGE) {
+        return Err(Failure::invalid(
+            "a put replaces the whole value; send it without Content-Range",
+        ));
+    }
+    let LeaseId(lease) = match (call.query.ttl_s()?, LeaseId::in_query(&call.query)?) {
+        (None, lease) => lease.unwrap_or(LeaseId::NONE),
         // Boxed, so that the future of other puts stays small.
-        (Some(ttl_s), None) => Box::pin(expiry::put_expiring(call, &key, ttl_s, put)).await?,
+        (Some(ttl_s), None) => Box::pin(prepare_expiry(call, &key, &precondition, ttl_s)).await?,
         (Some(_), Some(_)) => return Err(Failure::invalid("both `ttl` and `lease` are given; remove one")),
     };
+    let command = Command::Put(PutRequest {
+        key: key.clone(),
+        value,
+        lease,
+        ..PutRequest::default()
+    });
+    let Written { revision, .. } = write_if(call, &precondition, &key, rpc!("KV/Put"), command).await?;
 
-    let mut response = with_revision(written.revision);
-    response.headers_mut().insert(ETAG, entity_tag(written.revision));
+    let mut response = with_revision(revision);
+    response.headers_mut().insert(ETAG, entity_tag(revision));
     Ok(response)
+}
+
+/// Checks the precondition in advance. A put that is bound to fail must neither leave a lease nor renew that of the present value.
+async fn prepare_expiry(
+    call: &Call<'_>,
+    key: &Bytes,
+    precondition: &Precondition,
+    ttl_s: i64,
+) -> Result<LeaseId, Failure> {
+    let context = Context {
+        local: false,
+        ..call.context.clone()
+    };
+    if *precondition == Precondition::default() {
+        // Without a precondition, the caller needs no permission to read the key.
+        await_state(call.core, &context).await?;
+        call.core.barrier(&context).await.map_err(Status::from)?;
+    } else {
+        let request = RangeRequest {
+            range: KeyRange::point(key.clone()),
+            keys_only: true,
+            ..RangeRequest::default()
+        };
+        let seen = read(call.core, &context, request).await?.seen;
+        let mod_revision = seen.answer.kvs.first().map_or(0, |kv| kv.mod_revision);
+        if !precondition.meets_if_match(mod_revision) || !precondition.meets_if_none_match(mod_revision) {
+            return Err(Failure::from(Failed::Precondition).at(seen.revision));
+        }
+    }
+    expiry::lease_for(call, key, ttl_s).await
 }
 
 pub(super) async fn delete(call: &Call<'_>) -> Answer {
@@ -84,9 +119,6 @@ pub(super) async fn delete(call: &Call<'_>) -> Answer {
     let Written { revision, reply } =
         write_if(call, &precondition, &key, rpc!("KV/DeleteRange"), command).await?;
     let deleted = matches!(reply, Reply::DeleteRange(delete) if delete.deleted > 0);
-    if deleted {
-        expiry::revoke_replaced(call, &key, revision).await;
-    }
     let body = json!({ "revision": revision, "deleted": deleted });
     Ok(json_response(StatusCode::OK, &body))
 }
@@ -122,7 +154,7 @@ async fn write_if(
     command: Command,
 ) -> Result<Written, Failure> {
     let Written { revision, reply } = call.write(method, precondition.guard(key, command)).await?;
-    match precondition.unwrap(reply) {
+    match precondition.guarded_reply(reply) {
         Some(reply) => Ok(Written { revision, reply }),
         None => Err(Failure::from(Failed::Precondition).at(revision)),
     }
