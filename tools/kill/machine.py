@@ -190,7 +190,14 @@ class Machine:
 
     def expect(self, data: Data) -> None:
         """The first answer counts: a member must not serve other data even for a moment."""
-        if (served := self.read()) != data:
+        self._compare(self.view(), data)
+
+    def expect_with(self, other: "Machine", data: Data) -> None:
+        """Like `expect`, for a member that has no quorum without `other`: the wait ends if `other` is killed."""
+        self._compare(other.wait(f"{self.name} serves", lambda: gateway.read(self.client_port)), data)
+
+    def _compare(self, view: gateway.View, data: Data) -> None:
+        if (served := {write.key: write.value for write in view.writes}) != data:
             raise WrongData(f"{self.name} serves wrong data: {served} instead of {data}")
 
     def expect_voters(self, count: int) -> None:

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from machine import TOKEN, Data, Layout, Machine, initial_cluster
 from processes import Process, execute
-from waiting import NotYet, Violation
+from waiting import NotYet, Violation, eventually
 
 NOTHING: Data = {}
 SAVED: Data = {"first": b"1", "second": b"2"}
@@ -257,16 +257,25 @@ class RecoverHost(Recover):
         self.peer.serve(initial_cluster(self.pair))
 
     def attempt(self) -> None:
-        self.victim.serve(initial_cluster(self.pair))
         # A command from before the kill may still succeed. If the recovery was withdrawn, the operator repeats it.
-        self.victim.wait("the command ends", self.collect_command)
+        eventually("the member gets its ports", self.start_and_await_command)
         if self.victim.read() == LATEST:
             host = self.host()
             command = [str(host.program), "recover", f"--config={host.settings}", f"--from={self.snapshot}", "-y"]
             self.command = Process(command, self.peer.variables, host.log.with_name("commands.log"))
             self.victim.wait("the command ends", self.collect_command)
         self.victim.expect(SAVED)
-        self.peer.expect(SAVED)
+        self.peer.expect_with(self.victim, SAVED)
+
+    def start_and_await_command(self) -> None:
+        """A command that finds the member stopped stands in for it on its ports, so a supervisor has to retry."""
+        self.victim.serve(initial_cluster(self.pair))
+        try:
+            self.victim.wait("the command ends", self.collect_command)
+        except Violation as violation:
+            if "in use" in str(violation):
+                raise NotYet(str(violation)) from None
+            raise
 
     def collect_command(self) -> None:
         if self.command and self.command.is_alive():
