@@ -18,6 +18,7 @@ from pathlib import Path
 from hosts import KvorumHosts
 from members import Kvorum
 from namespaces import run
+from outages import frozen, killed, partitioned
 
 CHECKOUT = Path(__file__).resolve().parents[2]
 TARGET = CHECKOUT / "target"
@@ -81,33 +82,6 @@ class Production(KvorumHosts):
             run(f"ip netns delete n{n}")
         run("ip link delete clients")
         run("ip link delete peers")
-
-
-@contextlib.contextmanager
-def killed(cluster, n):
-    cluster.kill(n)
-    try:
-        yield
-    finally:
-        cluster.start(n)
-
-
-@contextlib.contextmanager
-def frozen(cluster, n):
-    cluster.processes[n].freeze()
-    try:
-        yield
-    finally:
-        cluster.processes[n].send_signal(signal.SIGCONT)
-
-
-@contextlib.contextmanager
-def partitioned(cluster, n):
-    cluster.cut_off(n)
-    try:
-        yield
-    finally:
-        cluster.reconnect(n)
 
 
 @contextlib.contextmanager

@@ -1,6 +1,5 @@
 """The three recipes run side by side while their member is killed, frozen or partitioned."""
 
-import contextlib
 import os
 import signal
 import time
@@ -9,6 +8,7 @@ import pytest
 from followers import all_followers, catch_up
 from guide import wait_for
 from hosts import KvorumHosts
+from outages import frozen, killed, partitioned
 from store import History, records, request
 
 TTL_S = 30
@@ -43,33 +43,6 @@ def cluster(tmp_path_factory):
 @pytest.fixture(scope="module")
 def history():
     return History()
-
-
-@contextlib.contextmanager
-def killed(cluster, n):
-    cluster.kill(n)
-    try:
-        yield
-    finally:
-        cluster.start(n)
-
-
-@contextlib.contextmanager
-def frozen(cluster, n):
-    cluster.processes[n].freeze()
-    try:
-        yield
-    finally:
-        cluster.processes[n].send_signal(signal.SIGCONT)
-
-
-@contextlib.contextmanager
-def partitioned(cluster, n):
-    cluster.cut_off(n)
-    try:
-        yield
-    finally:
-        cluster.reconnect(n)
 
 
 def run_job(url, name):
