@@ -9,7 +9,7 @@ from html.parser import HTMLParser
 from pathlib import Path
 from urllib.parse import unquote, urlsplit
 
-from pages import CHECKOUT, SUMMARY, Link, chapters, links, place_in_book
+from pages import CHECKOUT, MOVED, SUMMARY, Link, chapters, links, moves, url_in_book
 
 GUARANTEES = "docs/guarantees.md"
 CONTRIBUTORS_PART = "\n# For contributors\n"
@@ -55,8 +55,10 @@ def repository_faults(checkout: Path) -> Iterator[str]:
     for page in git_grep(checkout, "--files-with-matches", "", "--", "*.md"):
         for link in links(page, (checkout / page).read_text()):
             yield from link_faults(checkout, page, link)
-    # The tests of this check name missing pages on purpose.
-    for line in git_grep(checkout, "--only-matching", NAMED_PAGE, "--", ":!*.md", ":!tools/manual/test_*"):
+    for link in moves(checkout).values():
+        yield from link_faults(checkout, MOVED, link)
+    # The list of moves and the tests of this check name missing pages on purpose.
+    for line in git_grep(checkout, "--only-matching", NAMED_PAGE, "--", ":!*.md", f":!{MOVED}", ":!tools/manual/test_*"):
         origin, _, target = line.rpartition(":")
         path, _, anchor = target.partition("#")
         yield from link_faults(checkout, origin, Link(path, anchor))
@@ -71,7 +73,7 @@ def summary_faults(checkout: Path) -> Iterator[str]:
 
 
 def released_link_faults(checkout: Path, release: str) -> Iterator[str]:
-    """Runbooks and bookmarks link to the last release's pages for users, so those pages keep their anchors."""
+    """Runbooks and bookmarks link to the last release's pages for users, so each address stays or is redirected."""
 
     def released(page: str) -> str:
         return subprocess.check_output(["git", "show", f"{release}:{page}"], cwd=checkout, text=True)
@@ -79,14 +81,20 @@ def released_link_faults(checkout: Path, release: str) -> Iterator[str]:
     def all_anchors(text: str) -> set[str]:
         return anchors(text).union(KEPT_ANCHOR.findall(text))
 
+    moved = moves(checkout)
     pages = {link.path for link in links(SUMMARY, released(SUMMARY))}
     for page in sorted(pages.difference(pages_for_contributors(checkout))):
-        file = checkout / page
+        whole_page = Link(page, "")
+        file = checkout / moved.get(whole_page, whole_page).path
         if not file.exists():
-            yield f"{page}: the last release has this page (keep it, with a link to the new place)"
+            yield f"{page}: the last release has this page (add its new place to {MOVED})"
             continue
-        for anchor in sorted(all_anchors(released(page)) - all_anchors(file.read_text())):
-            yield f'{page}: the last release has #{anchor} (put <a id="{anchor}"></a> before a link to the new place)'
+        text = released(page)
+        # An unknown anchor opens the top of the page, which suits a title and a former list of links.
+        dispensable = anchors(text.partition("\n")[0]) | {"see-also"}
+        for anchor in sorted(all_anchors(text) - dispensable - all_anchors(file.read_text())):
+            if Link(page, anchor) not in moved:
+                yield f"{page}: the last release has #{anchor} (add its new place to {MOVED})"
 
 
 def pages_for_contributors(checkout: Path) -> list[str]:
@@ -98,7 +106,7 @@ def search_faults(checkout: Path, book: Path) -> Iterator[str]:
     [file] = book.glob("searchindex*.js")
     index = file.read_text()
     for page in pages_for_contributors(checkout):
-        url = place_in_book(page, is_chapter=True).removesuffix(".md") + ".html"
+        url = url_in_book(page)
         if f'"{url}#' in index:
             yield f"{page}: the search finds this page for contributors (exclude it in tools/manual/book.toml)"
 

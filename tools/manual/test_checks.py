@@ -6,10 +6,13 @@ import unittest
 from pathlib import Path
 
 import check
+from pages import MOVED
+from redirects import redirects
 from stage import stage
 from transcript import Block, Mismatch, Terminal
 
 SOUND = {
+    MOVED: "",
     "docs/SUMMARY.md": "[Home](README.md)\n- [Kept](guarantees.md)\n# For contributors\n- [Notes](../NOTES.md)\n",
     "docs/README.md": "# Home\n\n## The `top` list\n\n[a](../NOTES.md#notes), `[b](code.md)`\n",
     "docs/guarantees.md": "# Guarantees\n\n### Kept\n\n[`is_kept`](../src/kept.rs)\n",
@@ -40,6 +43,7 @@ class Checks(unittest.TestCase):
             ("NOTES.md", "[a](docs/README.md#gone)", "has no heading #gone"),
             ("src/kept.rs", "// docs/gone.md", "there is no docs/gone.md"),
             ("src/kept.rs", "// docs/README.md#gone", "has no heading #gone"),
+            (MOVED, '"docs/old.md" = "docs/gone.md"', "there is no docs/gone.md"),
             ("docs/more/new.md", "# New", "not in the book"),
             ("docs/guarantees.md", "\n### Bare\n", "'Bare' names no test"),
             ("docs/guarantees.md", "[`helper`](../src/kept.rs)", "has no test helper"),
@@ -70,6 +74,18 @@ class Checks(unittest.TestCase):
         page.unlink()
         [found] = check.released_link_faults(checkout, release)
         self.assertIn("has this page", found)
+
+        moved_page = '"docs/README.md" = "docs/guarantees.md"\n'
+        (checkout / MOVED).write_text(moved_page)
+        [found] = check.released_link_faults(checkout, release)
+        self.assertIn("has #the-top-list", found)
+
+        (checkout / MOVED).write_text(moved_page + '"docs/README.md#the-top-list" = "docs/guarantees.md#kept"')
+        self.assertEqual(list(check.released_link_faults(checkout, release)), [])
+
+    def test_redirects_are_relative_to_the_old_page(self):
+        checkout = self.directory({MOVED: '"docs/more/old.md#a" = "docs/README.md#b"'})
+        self.assertEqual(list(redirects(checkout)), ['"/more/old.html#a" = "../index.html#b"'])
 
     def test_search_finds_only_pages_for_users(self):
         for url, faults in [("guarantees.html#kept", 0), ("repository/NOTES.html#notes", 1)]:
