@@ -4,11 +4,35 @@
 
 logs=target/gate
 times=$(mktemp)
+omissions=$(mktemp)
 declare -A background=()
 # The step that the foreground runs or waits for.
 current=
 # The CPU-seconds that the total is compared with, if the run has a budget.
 budget=
+# If the run can resume: its commit, the directory with a file for each step that has passed, and the steps that run anyway.
+commit=
+passed=
+repeated=
+
+is_at_commit() { [[ $(git rev-parse HEAD) == "$commit" && -z $(git --no-optional-locks status --porcelain) ]]; }
+
+# resume_except NAME...: from now on, other steps are skipped if they have passed on this commit with the same settings.
+resume_except() {
+    local settings
+    commit=$(git rev-parse HEAD)
+    if ! is_at_commit; then
+        echo 'warning: the checkout has uncommitted changes, so this run neither resumes nor records its steps' >&2
+        return
+    fi
+    settings=$(env | sed -nE '/^(KVORUM|UPGRADE_FROM=|PYTEST_)/p' | LC_ALL=C sort | git hash-object --stdin)
+    passed=$logs/passed/$commit-${settings:0:8}
+    repeated=" $* "
+    mkdir -p "$passed"
+}
+
+# not_checked TEXT: says what a step has left out. The end of the run repeats it.
+not_checked() { echo "not checked: $1" | tee -a "$omissions"; }
 
 begin() {
     current=$1
@@ -22,9 +46,26 @@ timed() (
     { time "step_$1" 2>&3 3>&-; } 3>&2 2>>"$times"
 )
 
+# resumed NAME REMARK: like `timed`, but skips or records the step if the run can resume.
+resumed() {
+    if [[ -z $passed || $repeated == *" $1 "* ]]; then
+        timed "$@"
+    elif [[ -s $passed/$1 ]]; then
+        echo "skipped, because it has passed on ${commit:0:8}"
+        echo "$(<"$passed/$1") passed in an earlier run" >>"$times"
+    else
+        timed "$@"
+        if ! is_at_commit; then
+            echo "error: the checkout has changed, so '$1' does not count for ${commit:0:8} (see \`git status\`)" >&2
+            return 1
+        fi
+        grep "^$1 " "$times" | cut -d ' ' -f 1-4 >"$passed/$1"
+    fi
+}
+
 run() {
     begin "$1"
-    timed "$1" ''
+    resumed "$1" ''
 }
 
 # start PRIORITY NAME...: runs steps in the background, one after the other. The priorities:
@@ -41,7 +82,7 @@ start() {
         sleep "${delay_seconds:-0}"
         for name in "${@:2}"; do
             echo "--- $name"
-            timed "$name" "in the background ($1)"
+            resumed "$name" "in the background ($1)"
         done
     ) </dev/null >"$logs/$2.log" 2>&1 &
     set +m
@@ -81,9 +122,12 @@ finish() {
     done
     printf '\n=== times\n'
     report_times
-    rm "$times"
+    cat "$omissions"
+    rm "$times" "$omissions"
     if ((status == 0)); then
-        echo "passed in $SECONDS s"
+        echo "passed in $SECONDS s${passed:+ on ${commit:0:8}}"
+    elif [[ -n $passed ]]; then
+        echo "FAILED after $SECONDS s in: $current; to resume: .ci/run release" >&2
     else
         echo "FAILED after $SECONDS s; to repeat that part: .ci/run $current" >&2
     fi

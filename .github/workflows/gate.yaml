@@ -58,7 +58,23 @@ jobs:
           path: target/tools
           key: tools-${{ hashFiles('tools/tools.toml', 'tools/lint/package-lock.json', 'clients/node/package-lock.json') }}
           restore-keys: tools-
+      # Another attempt of a release skips the steps that have passed.
+      - if: inputs.release
+        uses: actions/cache/restore@v4
+        with:
+          path: target/gate/passed
+          key: passed-${{ github.run_id }}-${{ github.run_attempt }}
+          restore-keys: passed-${{ github.run_id }}-
       - run: .ci/run ${{ inputs.release && 'release' || '' }}
+        # This leaves the job time to save its progress.
+        timeout-minutes: 345
+        env:
+          REQUIRE_ADVISORIES: "1"
+      - if: always() && inputs.release
+        uses: actions/cache/save@v4
+        with:
+          path: target/gate/passed
+          key: passed-${{ github.run_id }}-${{ github.run_attempt }}
       - if: failure()
         uses: actions/upload-artifact@v4
         with:
