@@ -58,7 +58,8 @@ def repository_faults(checkout: Path) -> Iterator[str]:
     for link in moves(checkout).values():
         yield from link_faults(checkout, MOVED, link)
     # The list of moves and the tests of this check name missing pages on purpose.
-    for line in git_grep(checkout, "--only-matching", NAMED_PAGE, "--", ":!*.md", f":!{MOVED}", ":!tools/manual/test_*"):
+    excluded = [":!*.md", f":!{MOVED}", ":!tools/manual/test_*"]
+    for line in git_grep(checkout, "--only-matching", NAMED_PAGE, "--", *excluded):
         origin, _, target = line.rpartition(":")
         path, _, anchor = target.partition("#")
         yield from link_faults(checkout, origin, Link(path, anchor))
