@@ -118,6 +118,7 @@ impl Keeper {
     async fn keep(mut self, mut exits: tokio::signal::unix::Signal) {
         let mut last_order = Instant::now();
         let mut suspended: Option<Vec<Process>> = None;
+        let mut resumed: Option<Vec<Process>> = None;
         while self.reap().await {
             let silence_max = self.rules.unattended_max().filter(|_| suspended.is_none());
             tokio::select! {
@@ -125,7 +126,10 @@ impl Keeper {
                 order = self.link.receive() => {
                     let Some(order) = order else { return self.stop_job().await };
                     last_order = Instant::now();
-                    resume(&suspended.take().unwrap_or_default());
+                    if let Some(resumed) = &resumed {
+                        self.processes.resume_again(resumed);
+                    }
+                    resumed = suspended.take().inspect(|suspended| resume(suspended));
                     if matches!(order, Order::Release) {
                         return;
                     }

@@ -2,6 +2,8 @@
 //!
 //! On Linux, they are exactly the descendants of the keeper. Other systems give orphans to `init`, so a process also counts
 //! if it is in the first process's own group, or if an earlier listing found it.
+//!
+//! A listing can be incomplete, so a signal reaches the first process and its own group without it.
 
 use std::collections::BTreeSet;
 use std::iter::successors;
@@ -33,7 +35,7 @@ pub(super) struct Processes {
 impl Processes {
     /// Call it before the job starts. This process may have other children, as after `sidecar & exec kvorum …`.
     pub(super) fn excluding_present() -> Self {
-        let table = table::read().unwrap_or_default();
+        let table = table::read(None).unwrap_or_default();
         Processes {
             bystanders: table.values().map(Process::identity).collect(),
             ..Default::default()
@@ -105,14 +107,21 @@ impl Processes {
         }
     }
 
-    /// Signals the selected processes as if at one moment: none escapes by forking, and the commands that a signal
-    /// handler starts are spared. Suspended processes continue, so that they can react.
+    /// Signals each selected process once, and spares the commands that a signal handler starts. Suspended processes
+    /// continue, so that they can react. It suspends nothing, because parents such as `su` would follow their child.
     pub(super) fn signal(&mut self, signal: Signal, is_selected: impl Fn(&Process) -> bool) {
-        let processes = self.suspend(is_selected);
-        for process in &processes {
+        let recipients = self.recipients(is_selected);
+        for process in &recipients {
             send(process.pid, signal);
         }
-        resume(&processes);
+        resume(&recipients);
+    }
+
+    /// Kills all processes. They are suspended first, so that none escapes by forking.
+    pub(super) fn kill(&mut self) {
+        for process in self.suspend(|_| true) {
+            send(process.pid, Signal::KILL);
+        }
     }
 
     /// Suspends the selected processes, and returns them for [`resume`].
@@ -120,8 +129,8 @@ impl Processes {
         let mut suspended = Vec::new();
         let mut handled = BTreeSet::new();
         for _ in 0..SUSPEND_ROUNDS_MAX {
-            let mut found = self.list();
-            found.retain(|process| is_selected(process) && handled.insert(process.pid));
+            let mut found = self.recipients(&is_selected);
+            found.retain(|process| handled.insert(process.pid));
             if found.is_empty() {
                 break;
             }
@@ -133,9 +142,30 @@ impl Processes {
         suspended
     }
 
+    /// Continues those of the `resumed` processes that still belong to the job. `su` and `runuser` suspend themselves when
+    /// they notice that their child was suspended, which can be after [`resume`].
+    pub(super) fn resume_again(&mut self, resumed: &[Process]) {
+        let was_resumed = |process: &Process| resumed.iter().any(|earlier| earlier.includes(process));
+        resume(&self.recipients(was_resumed));
+    }
+
+    /// The selected processes, each once. If all of the job's own group is selected, one entry stands for it, because a
+    /// signal to a group also reaches the members that are hidden or just being born.
+    fn recipients(&mut self, is_selected: impl Fn(&Process) -> bool) -> Vec<Process> {
+        let (mut selected, spared): (Vec<_>, Vec<_>) = self.list().into_iter().partition(&is_selected);
+        if let Some(group) = self.group.map(Process::whole_group)
+            && is_selected(&group)
+            && !spared.iter().any(|process| group.includes(process))
+        {
+            selected.retain(|process| !group.includes(process));
+            selected.insert(0, group);
+        }
+        selected
+    }
+
     /// The job's processes, parents first.
     fn list(&mut self) -> Vec<Process> {
-        let Some(table) = table::read() else {
+        let Some(table) = table::read(self.first) else {
             return Vec::from_iter(self.without_table());
         };
         // The table is not read at one moment, so a reused ID could form a cycle.
@@ -159,7 +189,8 @@ impl Processes {
         is(self.first, process.pid)
             || is(self.group, process.group)
             || (is(self.keeper, process.parent) && !self.bystanders.contains(&process.identity()))
-            || self.listed.contains(&process.identity())
+            // A hidden process has no start time, which would tell it from a later one with the same ID.
+            || (!process.is_hidden && self.listed.contains(&process.identity()))
     }
 
     /// Where `/proc` is missing, one entry stands for the job's own group, or else for its first process.
@@ -170,13 +201,13 @@ impl Processes {
         }
         self.group
             .take_if(|group| test_kill_process_group(*group).is_err());
-        let group = self.group.map(|group| -group.as_raw_pid());
-        Some(Process {
-            pid: group.or(self.first.map(Pid::as_raw_pid))?,
-            is_in_our_group: group.is_none(),
+        let first = self.first.map(|first| Process {
+            pid: first.as_raw_pid(),
+            is_in_our_group: true,
             name: "the command".to_owned(),
             ..Default::default()
-        })
+        });
+        self.group.map(Process::whole_group).or(first)
     }
 }
 

@@ -2,8 +2,6 @@
 
 use std::time::{Duration, Instant};
 
-use rustix::process::Signal;
-
 use super::processes::Processes;
 use crate::units::format_duration;
 
@@ -46,7 +44,7 @@ impl Shutdown {
             && start.elapsed() >= timeout
         {
             let names = processes.names();
-            processes.signal(Signal::KILL, |_| true);
+            processes.kill();
             if let (Some(names), false) = (names, self.has_killed) {
                 let timeout = format_duration(timeout);
                 eprintln!("warning: the stop timeout of {timeout} has passed; sent SIGKILL to {names}");

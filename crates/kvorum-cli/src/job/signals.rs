@@ -55,7 +55,8 @@ impl Received {
     /// Whether this request to exit has had an effect on `process`. For example, a script's background commands ignore
     /// SIGINT.
     pub(super) fn has_reached(self, process: &Process) -> bool {
-        (process.is_in_our_group || !self.is_from_terminal) && !process.ignores(self.signal)
+        let may_ignore = process.ignores(self.signal) || (process.is_hidden && self.signal != Signal::TERM);
+        (process.is_in_our_group || !self.is_from_terminal) && !may_ignore
     }
 }
 

@@ -1,11 +1,11 @@
 //! The processes of the system, from `/proc` on Linux and from `ps` elsewhere.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use rustix::process::{RawPid, Signal, getpid};
+use rustix::process::{Pid, RawPid, Signal, getpgid, getpid};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Process {
@@ -20,6 +20,8 @@ pub(super) struct Process {
     pub(super) started: String,
     /// One bit for each signal. `ps` does not report it.
     pub(super) ignored: u64,
+    /// Whether the system shows nothing but the IDs of this process.
+    pub(super) is_hidden: bool,
 }
 
 /// Tells a process from a later one with the same ID.
@@ -27,6 +29,20 @@ pub(super) struct Process {
 pub(super) struct Identity(RawPid, String);
 
 impl Process {
+    /// An entry that stands for all members of a job's own group. As in kill(2), its ID is negative.
+    pub(super) fn whole_group(group: Pid) -> Process {
+        Process {
+            pid: -group.as_raw_pid(),
+            name: "the command".to_owned(),
+            ..Default::default()
+        }
+    }
+
+    /// Whether a signal to this entry reaches `other`.
+    pub(super) fn includes(&self, other: &Process) -> bool {
+        self.pid == other.pid || self.pid == -other.group
+    }
+
     pub(super) fn identity(&self) -> Identity {
         Identity(self.pid, self.started.clone())
     }
@@ -67,6 +83,24 @@ impl Process {
             state,
             started: field(22)?.to_owned(),
             ignored: field(33)?.parse().ok()?,
+            is_hidden: false,
+        })
+    }
+
+    /// A descendant of `own` that `/proc` does not show. Returns `None` if the process no longer exists.
+    fn hidden(pid: RawPid, parent: RawPid, own: &Process) -> Option<Process> {
+        let group = match own.group {
+            // The group is in an outer PID namespace, and `getpgid` cannot return that.
+            0 => 0,
+            _ => getpgid(Some(Pid::from_raw(pid)?)).ok()?.as_raw_pid(),
+        };
+        Some(Process {
+            pid,
+            parent,
+            group,
+            name: "a hidden process".to_owned(),
+            is_hidden: true,
+            ..Default::default()
         })
     }
 
@@ -83,27 +117,66 @@ impl Process {
             state: state.chars().next()?,
             started: started.join(" "),
             ignored: 0,
+            is_hidden: false,
         })
     }
 }
 
-/// All visible processes by their IDs, or `None` if the system does not list them.
-pub(super) fn read() -> Option<BTreeMap<RawPid, Process>> {
-    let mut processes = match cfg!(target_os = "linux") {
+/// The processes by their IDs, or `None` if the system does not list them. It has `first` even if that is hidden.
+pub(super) fn read(first: Option<Pid>) -> Option<BTreeMap<RawPid, Process>> {
+    let processes = match cfg!(target_os = "linux") {
         true => read_proc()?,
         false => run_ps()?,
     };
-    let own_pid = getpid().as_raw_pid();
-    let our_group = processes.iter().find(|process| process.pid == own_pid)?.group;
-    for process in &mut processes {
-        process.is_in_our_group = process.group == our_group;
+    let mut table: BTreeMap<_, _> = processes
+        .into_iter()
+        .map(|process| (process.pid, process))
+        .collect();
+    let own = table.get(&getpid().as_raw_pid())?.clone();
+
+    add_missed_descendants(&mut table, &own);
+    if let Some(first) = first.and_then(|first| Process::hidden(first.as_raw_pid(), 0, &own)) {
+        table.entry(first.pid).or_insert(first);
     }
-    Some(
-        processes
+    for process in table.values_mut() {
+        process.is_in_our_group = process.group == own.group;
+    }
+    Some(table)
+}
+
+/// With `hidepid`, `/proc` lacks even the user's own processes if they are not dumpable. A visible parent still names them.
+fn add_missed_descendants(table: &mut BTreeMap<RawPid, Process>, own: &Process) {
+    let mut parents = vec![own.pid];
+    let mut visited = BTreeSet::new();
+    while let Some(parent) = parents.pop() {
+        if !visited.insert(parent) {
+            continue;
+        }
+        let mut children = children_of(parent);
+        children.retain(|child| !table.contains_key(child));
+        // A child that was born after the listing is not followed, so that a chain of forks cannot prolong this loop.
+        let newborn = |pid| Process::read(Path::new(&format!("/proc/{pid}")));
+        let missed: Vec<Process> = children
             .into_iter()
-            .map(|process| (process.pid, process))
-            .collect(),
-    )
+            .filter_map(|pid| newborn(pid).or_else(|| Process::hidden(pid, parent, own)))
+            .collect();
+        let listed = table.values().filter(|process| process.parent == parent);
+        let hidden = missed.iter().filter(|process| process.is_hidden);
+        parents.extend(listed.chain(hidden).map(|process| process.pid));
+        table.extend(missed.into_iter().map(|process| (process.pid, process)));
+    }
+}
+
+/// The children of all threads of a process. It is empty where the system does not name them.
+fn children_of(parent: RawPid) -> Vec<RawPid> {
+    let Ok(threads) = fs::read_dir(format!("/proc/{parent}/task")) else {
+        return Vec::new();
+    };
+    let lists: String = threads
+        .flatten()
+        .filter_map(|thread| fs::read_to_string(thread.path().join("children")).ok())
+        .collect();
+    lists.split_whitespace().flat_map(str::parse).collect()
 }
 
 fn read_proc() -> Option<Vec<Process>> {

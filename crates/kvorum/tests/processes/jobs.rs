@@ -3,6 +3,7 @@
 //! All processes of a job inherit one `flock`. So the kernel, and not the code under test, says whether any of them is left.
 
 mod seeded;
+mod surroundings;
 
 use std::fs::{self, File};
 
@@ -106,6 +107,7 @@ async fn jobs_end_as_users_expect() {
     other_children_of_kvorum_are_spared_and_reaped(&cluster).await;
     short_lived_processes_are_awaited_without_the_keeper(&cluster).await;
     nohup_protects_the_job(&cluster).await;
+    wrapper_that_suspends_itself_late_continues(&cluster).await;
     interactive_job_gets_input_and_job_control(&cluster).await;
     job_of_a_suspended_holder_does_not_run_without_its_lock(&cluster).await;
 }
@@ -208,6 +210,20 @@ async fn interactive_job_gets_input_and_job_control(cluster: &Cluster) {
         assert!(screen.contains("got hello"), "{screen}");
         assert_eq!(stage.read("interrupts"), "\n", "Ctrl-C arrives once");
     }
+}
+
+/// `su` does this if it has noticed the suspension of its child.
+async fn wrapper_that_suspends_itself_late_continues(cluster: &Cluster) {
+    let job = "trap 'trap - CONT; kill -STOP $$; kill $!; exit 7' CONT; sleep 300 & echo $$ >first; wait";
+    let stage = Stage::new(cluster, job).await;
+    let holder = stage.start(r#""$KV" lock l --ttl 8s"#, false);
+    stage.wait_for_lines("first", 1).await;
+    stage.signal("kvorum", "STOP").await;
+    until("the job is suspended", || stage.is_suspended("first")).await;
+    stage.signal("kvorum", "CONT").await;
+    let (code, screen) = holder.end().await;
+    // On a busy machine, the lease can expire first.
+    assert!(code == Some(7) || screen.contains("lock lost"), "{screen}");
 }
 
 async fn job_of_a_suspended_holder_does_not_run_without_its_lock(cluster: &Cluster) {

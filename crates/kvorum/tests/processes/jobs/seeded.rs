@@ -4,6 +4,7 @@
 
 use kvorum_testkit::{Random, scaled};
 
+use super::surroundings::Surroundings;
 use super::{EXEC, LOCK, Stage, until};
 use crate::cluster::{Cluster, PATIENCE};
 use crate::program::eventually;
@@ -16,6 +17,18 @@ const FORWARDED: &str =
 const HARMLESS: &str = "PIPE CHLD CONT STOP TSTP TTIN TTOU URG WINCH SEGV BUS";
 /// Signals that end kvorum itself.
 const FATAL: &str = "KILL ILL FPE SYS";
+/// The endings in which kvorum or its keeper stops the whole job, whatever the first process is.
+const STOPS: [Ending; 7] = [
+    Ending::Forwarded("TERM"),
+    Ending::TermAfter("STOP"),
+    Ending::Fatal("KILL"),
+    Ending::KeeperKilled,
+    Ending::KeyDeleted,
+    Ending::LeaseRevoked,
+    Ending::Restart,
+];
+/// Whether a wrapper notices what happens to its child is a race, so one job would not be enough.
+const BUSY_JOBS: usize = 16;
 
 #[derive(Clone, Copy, Debug)]
 enum Ending {
@@ -86,24 +99,74 @@ fn write_tree(stage: &Stage, random: &mut Random) -> usize {
 
 #[tokio::test]
 async fn jobs_never_overlap_and_leave_no_process() {
+    rounds(Surroundings::Plain, &endings()).await;
+}
+
+#[tokio::test]
+async fn jobs_under_runuser_end() {
+    rounds(Surroundings::Wrapper("runuser -u nobody --"), &STOPS).await;
+}
+
+#[tokio::test]
+async fn jobs_under_sudo_end() {
+    rounds(Surroundings::Wrapper("sudo -n -u nobody"), &STOPS).await;
+}
+
+#[tokio::test]
+async fn jobs_that_hidepid_hides_end() {
+    rounds(Surroundings::Hidden("sleep"), &STOPS).await;
+    rounds(Surroundings::Hidden("sleep sh"), &STOPS).await;
+}
+
+async fn rounds(surroundings: Surroundings, endings: &[Ending]) {
+    if !surroundings.are_available() {
+        return kvorum_testkit::skip(&format!("{surroundings:?} needs root, and its programs"));
+    }
     let cluster = Cluster::start(1, &[]).await;
-    let endings = endings();
     let first = std::env::var("KVORUM_TEST_SEED").map_or(0, |text| text.parse().unwrap());
     for seed in first..first + scaled(endings.len() as u64) {
-        round(&cluster, seed, endings[seed as usize % endings.len()]).await;
+        round(
+            &cluster,
+            surroundings,
+            seed,
+            endings[seed as usize % endings.len()],
+        )
+        .await;
+    }
+    sigterm_alone_ends_busy_jobs(&cluster, surroundings).await;
+}
+
+/// In the rounds, SIGKILL would conceal a process that has missed SIGTERM, or that stays suspended.
+async fn sigterm_alone_ends_busy_jobs(cluster: &Cluster, surroundings: Surroundings) {
+    let mut jobs = Vec::new();
+    for number in 0..BUSY_JOBS {
+        let stage = surroundings.stage(cluster).await;
+        stage.write("0", "echo >ready; while [ -e ready ]; do :; done");
+        let supervisor = surroundings.around(&stage, &format!(r#""$KV" lock busy{number} --ttl 10m"#));
+        let holder = stage.start(&supervisor, number % 2 == 1);
+        stage.wait_for_lines("ready", 1).await;
+        stage.signal("kvorum", "TERM").await;
+        jobs.push((stage, holder));
+    }
+    for (stage, holder) in jobs {
+        let (_, screen) = holder.end().await;
+        assert!(!stage.has_processes(), "a process is left: {screen}");
     }
 }
 
-async fn round(cluster: &Cluster, seed: u64, ending: Ending) {
+async fn round(cluster: &Cluster, surroundings: Surroundings, seed: u64, ending: Ending) {
     let mut random = Random::new(seed);
     let has_terminal = random.one_in(2) || matches!(ending, Ending::Key(_));
     let loses_lock = matches!(ending, Ending::KeyDeleted | Ending::LeaseRevoked);
     let is_lock = loses_lock || !(matches!(ending, Ending::Restart) || random.one_in(4));
     let supervisor = if is_lock { LOCK } else { EXEC };
-    eprintln!("KVORUM_TEST_SEED={seed}: {ending:?}, {supervisor}, terminal: {has_terminal}");
+    eprintln!(
+        "KVORUM_TEST_SEED={seed}: {surroundings:?}, {ending:?}, {supervisor}, terminal: {has_terminal}"
+    );
 
-    let stage = Stage::new(cluster, "echo $$ >first; . ./0").await;
+    let stage = surroundings.stage(cluster).await;
     let size = write_tree(&stage, &mut random);
+    let supervisor = surroundings.around(&stage, supervisor);
     let mut holder = stage.start(&format!("{supervisor} --stop-timeout 200ms"), has_terminal);
     stage.wait_for_lines("ready", size).await;
     // The shell of the first process may still handle signals in its own way.
