@@ -10,7 +10,7 @@ use kvorum_cli::units::parse_seconds;
 use kvorum_client::Client;
 use kvorum_client::proto::mvcc::KeyValue;
 
-use crate::acquire::{AcquireTimeout, Goal};
+use crate::acquire::{Attempt, Goal};
 use crate::record::Record;
 use crate::{ClientArgs, Output, TIMEOUT, bytes, run_client};
 
@@ -50,7 +50,7 @@ pub(crate) async fn execute(args: ElectArgs) -> Result<(), Failure> {
     let Some(value) = args.value.map(bytes) else {
         return listen(&client, name, json).await;
     };
-    let acquire_timeout = AcquireTimeout::start(args.client.timeout);
+    let attempt = Attempt::start(&client, Goal::Election, &name, args.client.timeout);
     let mut interruption = Interruption::listen()?;
     let lease = tokio::select! {
         granted = Lease::grant(&client, args.ttl) => granted?,
@@ -61,7 +61,7 @@ pub(crate) async fn execute(args: ElectArgs) -> Result<(), Failure> {
         let won = tokio::select! {
             won = client.campaign(name.clone(), id, value.clone()) => won?,
             () = interruption.wait() => return Ok(()),
-            failure = acquire_timeout.end(&client, Goal::Election, &name, id) => return Err(failure),
+            failure = attempt.wait(id) => return Err(failure),
         };
         let leader = won.leader.unwrap_or_default();
         let record = client.get(leader.key.clone()).await?;

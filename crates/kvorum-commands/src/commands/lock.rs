@@ -12,7 +12,7 @@ use kvorum_cli::job::STOP_TIMEOUT_HELP;
 use kvorum_cli::units::{parse_duration, parse_seconds};
 use serde_json::json;
 
-use crate::acquire::{AcquireTimeout, Goal};
+use crate::acquire::{Attempt, Goal};
 use crate::record::{ExportLine, revision};
 use crate::{ClientArgs, Output, TIMEOUT, bytes, run_client};
 
@@ -21,8 +21,8 @@ use crate::{ClientArgs, Output, TIMEOUT, bytes, run_client};
 #[command(before_help = example(&["kvorum lock nightly -- ./backup.sh"]))]
 #[command(
     mut_arg("timeout", |arg| arg.help("Give up if the lock is not acquired within this time [default: no limit]")),
-    after_help = "Exits with the exit code of COMMAND, or with 6 if --timeout expires while another process holds \
-                  the lock. `kvorum --help` lists the other codes."
+    after_help = "Exits with the exit code of COMMAND, or with 6 if --no-wait or --timeout gives up while another \
+                  process holds the lock. `kvorum --help` lists the other codes."
 )]
 pub struct LockArgs {
     /// Name of the lock
@@ -31,6 +31,9 @@ pub struct LockArgs {
     /// interrupted
     #[arg(trailing_var_arg = true, value_name = "COMMAND")]
     command: Vec<OsString>,
+    /// Give up at once if another process holds the lock
+    #[arg(long)]
+    no_wait: bool,
     /// Time to live of the lock's lease; if the lease is not renewed in this time, the lock is lost
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = |text: &str| parse_seconds(text, 1..=86_400))]
     ttl: i64,
@@ -52,7 +55,7 @@ pub(crate) async fn execute(args: LockArgs) -> Result<(), Failure> {
     }
     let json = args.client.json();
     let name = bytes(args.name);
-    let acquire_timeout = AcquireTimeout::start(args.client.timeout);
+    let attempt = Attempt::start(&client, Goal::Lock, &name, args.client.timeout);
     let mut interruption = Interruption::listen()?;
     let lease = tokio::select! {
         granted = Lease::grant(&client, args.ttl) => granted?,
@@ -63,7 +66,8 @@ pub(crate) async fn execute(args: LockArgs) -> Result<(), Failure> {
         tokio::select! {
             held = client.lock(name.clone(), id) => Ok(held?),
             () = interruption.wait() => Err(interrupted()),
-            failure = acquire_timeout.end(&client, Goal::Lock, &name, id) => Err(failure),
+            failure = attempt.wait(id), if !args.no_wait => Err(failure),
+            failure = attempt.refuse_to_wait(id), if args.no_wait => Err(failure),
         }
     };
     let result = match lease

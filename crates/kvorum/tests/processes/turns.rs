@@ -1,6 +1,7 @@
 //! Locks and elections on a real cluster: many who want one lock, holders that vanish, a leader that is killed, and
 //! the command line.
 
+mod blocked;
 mod deleted;
 mod dropped;
 mod retried;
