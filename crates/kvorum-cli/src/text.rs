@@ -15,6 +15,8 @@ use crate::units::format_size;
 
 /// Maximum size of a file, in bytes.
 const FILE_BYTES_MAX: u64 = 1 << 20;
+/// The byte order mark of UTF-8.
+pub const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 /// Reads a file and converts its line endings to LF. `option` is the flag that set `path`, for error messages.
 ///
@@ -53,6 +55,18 @@ pub fn decode(bytes: Vec<u8>) -> Result<String, String> {
     refuse_nul(text.as_bytes())?;
     // Strip repeated byte order marks: each program that saved the file may have added one.
     Ok(text.trim_start_matches('\u{feff}').to_owned())
+}
+
+/// The value without what editors add. Text of several lines, such as a private key, may need its final line end.
+pub fn trimmed(mut value: &[u8]) -> &[u8] {
+    while let Some(rest) = value.strip_prefix(BYTE_ORDER_MARK) {
+        value = rest;
+    }
+    let is_line_end = |byte: &u8| matches!(byte, b'\r' | b'\n');
+    match value.iter().position(is_line_end) {
+        Some(end) if value[end..].iter().all(is_line_end) => &value[..end],
+        _ => value,
+    }
 }
 
 fn refuse_nul(text: &[u8]) -> Result<(), String> {

@@ -6,6 +6,7 @@ mod git;
 mod ignored;
 mod listing;
 mod new_folder;
+mod placeholder;
 mod plan;
 mod repositories;
 mod volume;
@@ -20,7 +21,8 @@ use kvorum_cli::failure::{self, Failure};
 
 pub use self::listing::{Listing, SkipReason};
 pub(crate) use self::new_folder::NewFolder;
-pub use self::plan::{Change, Plan};
+pub use self::placeholder::Placeholder;
+pub use self::plan::{Change, Plan, PlanOptions};
 
 /// No member accepts a write of this size, whatever its settings.
 pub const WRITE_BYTES_CEILING: usize = 16 << 20;

@@ -9,10 +9,10 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::Args;
-use kvorum_cli::escape::KeySyntax;
+use kvorum_cli::escape::{self, KeySyntax};
 use kvorum_cli::failure::{Code, Failure};
 use kvorum_cli::help::example;
-use kvorum_records::folder::{Listing, Plan, check_prefix};
+use kvorum_records::folder::{Listing, Plan, PlanOptions, check_prefix};
 
 use self::report::Report;
 use self::writer::{PlanWriter, RevisionSpan};
@@ -52,6 +52,12 @@ pub struct ApplyArgs {
     /// Use several transactions if the change does not fit into one. Readers can then see a part of it
     #[arg(long)]
     in_batches: bool,
+    /// Drop byte order marks, and the final line ends of one-line text files
+    #[arg(long)]
+    trim: bool,
+    /// Also store unmerged files, and files on which their git filter has not run, such as pointers of Git LFS
+    #[arg(long)]
+    allow_placeholders: bool,
     #[command(flatten)]
     syntax: KeySyntax,
     #[command(flatten)]
@@ -66,7 +72,12 @@ async fn execute(args: ApplyArgs) -> Result<(), Failure> {
     let prefix = bytes(args.syntax.read(args.prefix.clone())?);
     let listing = list_files(&args, &prefix)?;
     let client = args.client.client(LONG_TIMEOUT)?;
-    let plan = Plan::make(client.clone(), listing, prefix.clone(), args.prune).await?;
+    let options = PlanOptions {
+        prunes: args.prune,
+        trims: args.trim,
+    };
+    let plan = Plan::make(client.clone(), listing, prefix.clone(), options).await?;
+    check_placeholders(&args, &plan)?;
     let report = Report::begin(&plan, args.client.json())?;
 
     let mut writer = PlanWriter::new(client, args.dry_run);
@@ -118,6 +129,24 @@ fn list_files(args: &ApplyArgs, prefix: &[u8]) -> Result<Listing, Failure> {
         eprintln!("warning: {message}");
     }
     Ok(listing)
+}
+
+/// Refuses to store placeholders. `--check` stores nothing, so it only warns.
+fn check_placeholders(args: &ApplyArgs, plan: &Plan) -> Result<(), Failure> {
+    let Some((key, placeholder)) = plan.placeholders.first().filter(|_| !args.allow_placeholders) else {
+        return Ok(());
+    };
+    let others = match plan.placeholders.len() - 1 {
+        0 => String::new(),
+        others => format!(" (and {})", count(others as u64, "other key")),
+    };
+    let message = format!("cannot apply `{}`{others}: {placeholder}", escape::key(key));
+    if args.check {
+        eprintln!("warning: {message}");
+        return Ok(());
+    }
+    let failure = Failure::error(message).context("nothing was written");
+    Err(failure.advise("to store such files as they are, add --allow-placeholders"))
 }
 
 async fn write(writer: &mut PlanWriter, plan: &Plan, may_split: bool) -> Result<(), Failure> {

@@ -1,4 +1,4 @@
-//! Asks git which files of a folder it tracks, and which it ignores.
+//! Asks git which files of a folder it tracks, which it ignores, and which are placeholders.
 //!
 //! The repository may come from anybody, so git runs no program that its configuration names: see [`git`].
 
@@ -9,7 +9,7 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 
 use kvorum_cli::{escape, failure};
 
-use super::{as_path, names};
+use super::{Placeholder, as_path, names};
 
 /// A hook inherits these from the git that runs it. They would select another repository, or change the meaning of paths.
 const INHERITED_VARIABLES: [&str; 9] = [
@@ -37,6 +37,7 @@ pub struct WorkTree {
     pub tracked: BTreeMap<Vec<u8>, Tracked>,
     /// The tracked paths that match an ignore rule.
     pub tracked_despite_rule: BTreeSet<Vec<u8>>,
+    unmerged: BTreeSet<Vec<u8>>,
     /// Whether a sparse checkout has left out a `.gitignore`. Its rules still hold.
     has_rules_in_index: bool,
 }
@@ -55,6 +56,7 @@ impl WorkTree {
             folder: folder.to_owned(),
             tracked: BTreeMap::new(),
             tracked_despite_rule: items(&matching).map(<[u8]>::to_vec).collect(),
+            unmerged: BTreeSet::new(),
             has_rules_in_index: false,
         };
 
@@ -73,9 +75,79 @@ impl WorkTree {
                     Tracked::File
                 };
                 tree.tracked.insert(path.to_vec(), kind);
+                if !mode.ends_with(b" 0") {
+                    tree.unmerged.insert(path.to_vec());
+                }
             }
         }
         Ok(tree)
+    }
+
+    /// The files that are unmerged, or whose filter is not set up, by their locations.
+    pub fn placeholders(&self) -> BTreeMap<PathBuf, Placeholder> {
+        let filters = self.filters().unwrap_or_else(|error| {
+            let (folder, why) = (self.folder.display(), failure::os(&error));
+            eprintln!("warning: cannot ask git which files of {folder} need a filter ({why})");
+            BTreeMap::new()
+        });
+        let mut found = BTreeMap::new();
+        for (filter, files) in filters {
+            if !Placeholder::is_recognizable(&filter) && !self.has_filter(&filter) {
+                found.extend(
+                    files
+                        .into_iter()
+                        .map(|file| (file, Placeholder::Unfiltered(filter.clone()))),
+                );
+            }
+        }
+        for path in &self.unmerged {
+            found.insert(self.folder.join(as_path(path)), Placeholder::Unmerged);
+        }
+        found
+    }
+
+    /// The locations of the tracked files that have a filter, by its name.
+    fn filters(&self) -> io::Result<BTreeMap<String, Vec<PathBuf>>> {
+        let mut process = git(&self.folder)
+            .args(["check-attr", "--stdin", "-z", "filter"])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::null())
+            .spawn()?;
+        let mut input = process.stdin.take().expect("the input is piped");
+        let paths: Vec<u8> = self
+            .tracked
+            .keys()
+            .flat_map(|path| path.iter().copied().chain([0]))
+            .collect();
+        // git responds while it reads, so one thread could block on a full pipe.
+        let writer = std::thread::spawn(move || input.write_all(&paths));
+        let ran = process.wait_with_output()?;
+        writer.join().expect("writing does not panic")?;
+        if !ran.status.success() {
+            return Err(io::Error::other(format!("git failed with {}", ran.status)));
+        }
+
+        let mut filters: BTreeMap<String, Vec<PathBuf>> = BTreeMap::new();
+        let fields: Vec<&[u8]> = ran.stdout.split(|byte| *byte == 0).collect();
+        for &[path, _attribute, filter] in fields.as_chunks::<3>().0 {
+            if !matches!(filter, b"" | b"set" | b"unset" | b"unspecified") {
+                let files = filters.entry(String::from_utf8_lossy(filter).into_owned());
+                files.or_default().push(self.folder.join(as_path(path)));
+            }
+        }
+        Ok(filters)
+    }
+
+    fn has_filter(&self, name: &str) -> bool {
+        let is_set = |part| {
+            output(
+                &self.folder,
+                &["config", "--get", &format!("filter.{name}.{part}")],
+            )
+            .is_ok()
+        };
+        ["smudge", "process", "clean"].into_iter().any(is_set)
     }
 
     pub fn tracks_files_below(&self, path: &[u8]) -> bool {

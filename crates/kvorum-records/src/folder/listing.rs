@@ -10,7 +10,7 @@ use kvorum_cli::failure::Failure;
 
 use super::repositories::Repositories;
 use super::volume::Volume;
-use super::{cannot_read, entries, is_editor_leftover, is_reserved, names, parents};
+use super::{Placeholder, cannot_read, entries, is_editor_leftover, is_reserved, names, parents};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SkipReason {
@@ -164,6 +164,15 @@ impl Listing {
 
     pub fn is_empty(&self) -> bool {
         self.files.is_empty()
+    }
+
+    /// The paths whose files git knows to be placeholders. That includes the links to them.
+    pub(super) fn placeholders(&self) -> BTreeMap<Vec<u8>, Placeholder> {
+        let by_location = self.repositories.placeholders();
+        self.files
+            .iter()
+            .filter_map(|(path, file)| by_location.get(file).map(|found| (path.clone(), found.clone())))
+            .collect()
     }
 
     /// Whether a file at this path was skipped, or would be ignored if it existed.

@@ -6,9 +6,10 @@ use std::path::Path;
 
 use bytes::Bytes;
 use kvorum_cli::failure::Failure;
+use kvorum_cli::text;
 use kvorum_client::{Client, KeyValue, prefix_range};
 
-use super::{Listing, WRITE_BYTES_CEILING, cannot_read};
+use super::{Listing, Placeholder, WRITE_BYTES_CEILING, cannot_read};
 use crate::Running;
 
 pub struct Change {
@@ -19,6 +20,14 @@ pub struct Change {
     pub after: Option<Bytes>,
     /// Whether the file matches an ignore rule, and is applied only because git tracks it.
     pub matches_ignore_rule: bool,
+}
+
+#[derive(Clone, Copy)]
+pub struct PlanOptions {
+    /// Whether keys without a file are deleted.
+    pub prunes: bool,
+    /// Whether text files are [trimmed](text::trimmed).
+    pub trims: bool,
 }
 
 /// What it takes to make a prefix equal to a folder.
@@ -33,11 +42,13 @@ pub struct Plan {
     pub without_file: u64,
     /// The keys that differ from their files, and stay because they have a lease.
     pub leased: Vec<Bytes>,
+    /// The keys whose new values are not the real content of their files.
+    pub placeholders: Vec<(Bytes, Placeholder)>,
 }
 
 impl Plan {
-    pub fn make(client: Client, listing: Listing, prefix: Bytes, prune: bool) -> Running<Plan> {
-        Box::pin(compare(client, listing, prefix, prune))
+    pub fn make(client: Client, listing: Listing, prefix: Bytes, options: PlanOptions) -> Running<Plan> {
+        Box::pin(compare(client, listing, prefix, options))
     }
 
     fn add_key_with_file(&mut self, record: KeyValue, content: &[u8]) {
@@ -60,18 +71,24 @@ impl Plan {
     }
 }
 
-async fn compare(client: Client, mut listing: Listing, prefix: Bytes, prune: bool) -> Result<Plan, Failure> {
+async fn compare(
+    client: Client,
+    mut listing: Listing,
+    prefix: Bytes,
+    options: PlanOptions,
+) -> Result<Plan, Failure> {
     let mut plan = Plan::default();
     let mut buffer = Vec::new();
+    let mut placeholders = listing.placeholders();
 
     let mut export = client.export(prefix_range(&prefix), 0, false);
     while let Some(records) = export.next().await? {
         for record in records {
             let path = &record.key[prefix.len()..];
             match listing.files.remove(path) {
-                Some(file) => plan.add_key_with_file(record, read(&file, &mut buffer)?),
+                Some(file) => plan.add_key_with_file(record, read(&file, options.trims, &mut buffer)?),
                 None if record.lease != 0 || listing.skips(path)? => {}
-                None if prune => plan.replace(record, None),
+                None if options.prunes => plan.replace(record, None),
                 None => plan.without_file += 1,
             }
         }
@@ -83,20 +100,26 @@ async fn compare(client: Client, mut listing: Listing, prefix: Bytes, prune: boo
         plan.changes.push(Change {
             key: [&prefix[..], &path[..]].concat().into(),
             before: None,
-            after: Some(Bytes::copy_from_slice(read(&file, &mut buffer)?)),
+            after: Some(Bytes::copy_from_slice(read(&file, options.trims, &mut buffer)?)),
             matches_ignore_rule: false,
         });
     }
-    for change in plan.changes.iter_mut().filter(|change| change.after.is_some()) {
-        change.matches_ignore_rule = listing
-            .repositories
-            .tracks_despite_rule(&change.key[prefix.len()..]);
-    }
     plan.changes.sort_by(|one, other| one.key.cmp(&other.key));
+    for change in &mut plan.changes {
+        let Some(content) = &change.after else { continue };
+        let path = &change.key[prefix.len()..];
+        change.matches_ignore_rule = listing.repositories.tracks_despite_rule(path);
+        if let Some(placeholder) = placeholders
+            .remove(path)
+            .or_else(|| Placeholder::recognize(content))
+        {
+            plan.placeholders.push((change.key.clone(), placeholder));
+        }
+    }
     Ok(plan)
 }
 
-fn read<'a>(file: &Path, buffer: &'a mut Vec<u8>) -> Result<&'a [u8], Failure> {
+fn read<'a>(file: &Path, trims: bool, buffer: &'a mut Vec<u8>) -> Result<&'a [u8], Failure> {
     buffer.clear();
     let bytes = File::open(file)
         .and_then(|opened| opened.take(WRITE_BYTES_CEILING as u64).read_to_end(buffer))
@@ -108,5 +131,12 @@ fn read<'a>(file: &Path, buffer: &'a mut Vec<u8>) -> Result<&'a [u8], Failure> {
         ));
         return Err(failure.advise("move it out of the folder, or make git ignore it"));
     }
-    Ok(buffer.as_slice())
+    Ok(match trims && is_text(buffer) {
+        true => text::trimmed(buffer),
+        false => buffer.as_slice(),
+    })
+}
+
+fn is_text(content: &[u8]) -> bool {
+    !content.contains(&0) && str::from_utf8(content).is_ok()
 }

@@ -2,14 +2,14 @@
 //! Where there is none, or git cannot be asked, kvorum reads the [`IgnoreRules`] itself.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use kvorum_cli::failure::{self, Failure};
 
 use super::git::{IgnoreCheck, Tracked, WorkTree};
 use super::ignored::{IgnoreRules, RuleFiles};
-use super::{as_path, parents};
+use super::{Placeholder, as_path, parents};
 
 enum Repository {
     Open(WorkTree),
@@ -66,6 +66,15 @@ impl Repositories {
             .chain([path])
             .filter_map(|path| work_tree(&self.by_prefix, path));
         trees.any(|(tree, rest)| tree.tracked_despite_rule.contains(rest))
+    }
+
+    /// The files that git knows to be placeholders, by their locations.
+    pub fn placeholders(&self) -> BTreeMap<PathBuf, Placeholder> {
+        let of_repository = |repository: &Repository| match repository {
+            Repository::Open(tree) => tree.placeholders(),
+            Repository::Unavailable { .. } => BTreeMap::new(),
+        };
+        self.by_prefix.values().flat_map(of_repository).collect()
     }
 
     /// Whether the path or one of its parents is ignored. It need not exist.

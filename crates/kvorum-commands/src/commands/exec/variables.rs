@@ -11,11 +11,10 @@ use bytes::Bytes;
 use kvorum_cli::child::CREDENTIALS_VARIABLE;
 use kvorum_cli::escape;
 use kvorum_cli::failure::{Code, Failure};
+use kvorum_cli::text::{BYTE_ORDER_MARK, trimmed};
 use kvorum_client::KeyValue;
 
 use crate::neighbours;
-
-const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 /// Linux's limit for `NAME=VALUE` and its final zero byte (`MAX_ARG_STRLEN` with pages of 4 KiB).
 const VARIABLE_BYTES_MAX: usize = 128 << 10;
@@ -160,18 +159,6 @@ fn is_protected(name: &str) -> bool {
         Some(start) => name.starts_with(start),
         None => name == *pattern,
     })
-}
-
-/// The value without what editors add. Text of several lines, such as a private key, may need its final line end.
-fn trimmed(mut value: &[u8]) -> &[u8] {
-    while let Some(rest) = value.strip_prefix(BYTE_ORDER_MARK) {
-        value = rest;
-    }
-    let is_line_end = |byte: &u8| matches!(byte, b'\r' | b'\n');
-    match value.iter().position(is_line_end) {
-        Some(end) if value[end..].iter().all(is_line_end) => &value[..end],
-        _ => value,
-    }
 }
 
 /// Names what [`trimmed`] would drop.

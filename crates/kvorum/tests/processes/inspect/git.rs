@@ -61,6 +61,9 @@ async fn apply_agrees_with_git() {
     rules_hold_however_they_were_saved(&shell).await;
     ignored_folder_is_applied_if_it_is_named(&shell).await;
     any_key_can_be_pruned(&shell).await;
+    unmerged_files_are_refused(&shell).await;
+    files_that_lack_their_filter_are_refused(&shell).await;
+    only_text_is_trimmed(&shell).await;
     for seed in 0..kvorum_testkit::scaled(16) {
         random_checkout_gives_the_files_that_git_lists(&shell, seed).await;
     }
@@ -205,6 +208,67 @@ async fn tracked_files_are_applied_and_no_configured_program_runs(shell: &Shell)
     assert!(!top.join("ran").exists());
     git(top, "ls-files");
     assert!(top.join("ran").exists(), "plain git runs the monitor");
+}
+
+async fn apply(shell: &Shell, folder: &Path, options: &str) -> Ran {
+    let mut command = shell.command(&format!("kvorum apply '{}' {options}", folder.display()));
+    command.envs(ISOLATION);
+    Ran::of(command).await
+}
+
+async fn unmerged_files_are_refused(shell: &Shell) {
+    let folder = repository("", &["app/host"]);
+    let top = folder.path();
+    for port in ["80\n", "81\n"] {
+        write(top, "app/port", port);
+        git(top, "add .");
+        git(top, "commit --message port");
+    }
+    write(top, "app/port", "8082\n");
+    git(top, "checkout --merge HEAD~");
+    let app = top.join("app");
+    std::os::unix::fs::symlink("port", app.join("alias")).unwrap();
+
+    for options in ["--prefix merge/", "--prefix merge/ --dry-run"] {
+        apply(shell, &app, options)
+            .await
+            .failed(1, &["`merge/alias` (and 1 other key)", "unmerged"]);
+    }
+    assert!(Plan::of(shell, &app, "merge/").await.notices.contains("unmerged"));
+    assert!(shell.client.get_prefix("merge/").await.unwrap().is_empty());
+    apply(shell, &app, "--prefix merge/ --allow-placeholders").await;
+    assert!(shell.run("kvorum get merge/port").await.starts_with("<<<<<<<"));
+}
+
+async fn files_that_lack_their_filter_are_refused(shell: &Shell) {
+    let folder = repository("", &["app/large", "app/sealed"]);
+    let top = folder.path();
+    write(top, ".gitattributes", "large filter=lfs\nsealed filter=vault\n");
+    git(top, "add .");
+    let run = async || apply(shell, &top.join("app"), "--prefix filter/").await;
+    run().await.failed(1, &["`filter/sealed`: git's filter `vault`"]);
+    git(top, "config filter.vault.smudge cat");
+    assert_eq!(run().await.code, Some(0));
+
+    fs::remove_dir_all(top.join(".git")).unwrap();
+    for (content, filter) in [
+        ("version https://git-lfs.github.com/spec/v1\n", "`lfs`"),
+        ("\0GITCRYPT\0x", "`git-crypt`"),
+    ] {
+        write(top, "app/large", content);
+        run().await.failed(1, &[filter]);
+    }
+}
+
+async fn only_text_is_trimmed(shell: &Shell) {
+    let folder = repository("", &[]);
+    for (content, stored) in [("\u{feff}80\r\n", "80"), ("a\nb\n", "a\nb\n"), ("\0\n", "\0\n")] {
+        write(folder.path(), "file", content);
+        for options in ["--prefix trim/ --trim", "--prefix trim/ --trim --check"] {
+            assert_eq!(apply(shell, folder.path(), options).await.code, Some(0));
+        }
+        assert_eq!(shell.run("kvorum get trim/file -o raw").await, stored);
+    }
 }
 
 async fn rules_hold_however_they_were_saved(shell: &Shell) {
