@@ -18,6 +18,7 @@ use kvorum_cli::help::example;
 use kvorum_cli::text;
 use kvorum_client::proto::etcd::PutRequest;
 use kvorum_client::{Client, KeyValue};
+use serde::de::IgnoredAny;
 use serde_json::json;
 use tokio::process::Command;
 use tokio::signal::unix::{SignalKind, signal};
@@ -163,6 +164,7 @@ async fn save(client: &Client, original: &KeyValue, file: &Path) -> Result<Optio
         return Ok(None);
     }
 
+    let json_error = new_json_error(&original.value, &text);
     let request = PutRequest {
         key: original.key.clone(),
         value: text.into(),
@@ -170,5 +172,18 @@ async fn save(client: &Client, original: &KeyValue, file: &Path) -> Result<Optio
         ..Default::default()
     };
     let answer = put_if_revision(client, request, original.mod_revision).await?;
+    if let Some(error) = json_error {
+        eprintln!(
+            "warning: the value was JSON, and the saved text is not: {error}; edit the key again to correct it"
+        );
+    }
     Ok(Some(revision(answer.header.as_ref())))
+}
+
+/// The syntax error of `edited`, if `original` is a JSON object or array. A plain `80` is not meant as JSON.
+fn new_json_error(original: &[u8], edited: &[u8]) -> Option<serde_json::Error> {
+    let (original, edited) = (text::trimmed(original), text::trimmed(edited));
+    let error_of = |value: &[u8]| serde_json::from_slice::<IgnoredAny>(value).err();
+    let was_json = matches!(original.trim_ascii_start(), [b'{' | b'[', ..]) && error_of(original).is_none();
+    error_of(edited).filter(|_| was_json)
 }

@@ -14,6 +14,7 @@ use kvorum_client::{Client, Condition, Error, KeyValue, Op, Txn};
 use serde_json::json;
 
 use crate::commands::lease::{hex, parse_id, parse_ttl};
+use crate::inspect::guard;
 use crate::record::{Record, revision};
 use crate::{ClientArgs, Output, TIMEOUT, bytes, key, run_client};
 
@@ -58,6 +59,7 @@ pub fn run(args: PutArgs) -> Result<(), Failure> {
 pub(crate) async fn execute(args: PutArgs) -> Result<(), Failure> {
     let client = args.client.client(TIMEOUT)?;
     let key = key(args.syntax.read(args.key)?)?;
+    let reads_input = args.value.is_none();
     let value = match args.value {
         Some(value) => bytes(value),
         None => {
@@ -82,6 +84,7 @@ pub(crate) async fn execute(args: PutArgs) -> Result<(), Failure> {
         prev_kv: args.prev_kv,
         ..Default::default()
     };
+    let emptying = (reads_input && request.value.is_empty()).then(|| request.clone());
     let answer = match args.if_revision.or(args.if_absent.then_some(0)) {
         Some(expected) => put_if_revision(&client, request, expected).await,
         None => client.put_request(request).await.map_err(PutError::Request),
@@ -93,6 +96,9 @@ pub(crate) async fn execute(args: PutArgs) -> Result<(), Failure> {
         let _ = client.lease_revoke(granted.id).await;
     }
     let answer = answer?;
+    if let Some(request) = emptying {
+        warn_if_erased(&client, &args.client, &request, revision(answer.header.as_ref())).await;
+    }
     let mut out = Output::start();
     if args.client.json() {
         let prev_kv = answer.prev_kv.as_ref().map(Record::from);
@@ -112,6 +118,34 @@ pub(crate) async fn execute(args: PutArgs) -> Result<(), Failure> {
         }
     }
     out.end()
+}
+
+/// Empty input usually comes from a failed producer or an unset variable. The old value is read after the write, because
+/// `prev_kv` would fail the write of a user who may not read.
+async fn warn_if_erased(client: &Client, args: &ClientArgs, put: &etcd::PutRequest, revision: i64) {
+    let key = escape::key(&put.key);
+    let request = etcd::RangeRequest {
+        key: put.key.clone(),
+        revision: revision - 1,
+        ..Default::default()
+    };
+    let Ok(before) = client.range(request).await else {
+        eprintln!("warning: standard input was empty, so the value of `{key}` is now empty");
+        return;
+    };
+    if before.kvs.iter().all(|record| record.value.is_empty()) {
+        return;
+    }
+    eprintln!("warning: standard input was empty, so the value of `{key}` was erased");
+    if let Some(undo) = guard::undo_of(client, &put.key, revision).await {
+        let undo = undo
+            .flag("--exact", true)
+            .flag("--include-leased", put.lease != 0);
+        eprintln!(
+            "to get it back while the history is kept: {}",
+            undo.for_client(args)
+        );
+    }
 }
 
 pub(crate) enum PutError {

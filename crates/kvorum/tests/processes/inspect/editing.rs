@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use kvorum_client::{Condition, Op, Txn};
 
-use super::Shell;
+use super::{Shell, suggested};
 use crate::program::Ran;
 
 /// How often a command runs beside the concurrent writer.
@@ -19,6 +19,8 @@ async fn keys_are_edited_copied_and_moved() {
     put_writes_only_if_its_condition_holds(&shell).await;
     edit_saves_or_keeps_the_text(&shell, directory.path()).await;
     edit_prefers_visual_and_keeps_the_form(&shell).await;
+    put_offers_to_undo_what_empty_input_has_erased(&shell).await;
+    edit_warns_if_json_no_longer_parses(&shell, directory.path()).await;
     cp_and_mv_write_all_or_nothing(&shell).await;
     neighbours_of_a_prefix_are_named(&shell).await;
     edit_loses_no_concurrent_update(&shell, directory.path()).await;
@@ -51,6 +53,44 @@ fn kept_text(ran: &Ran) -> String {
         .lines()
         .find_map(|line| line.strip_prefix("your text is kept in "));
     std::fs::read_to_string(path.unwrap_or_else(|| panic!("{ran:?}"))).unwrap()
+}
+
+async fn put_offers_to_undo_what_empty_input_has_erased(shell: &Shell) {
+    for line in ["kvorum put erased", "kvorum put erased --ttl 1h"] {
+        shell.fill(["erased"], "good").await;
+        let ran = shell.try_run(line).await;
+        assert_eq!((ran.code, ran.stdout.as_str()), (Some(0), "OK\n"));
+        assert!(ran.stderr.contains("`erased` was erased"), "{ran:?}");
+        assert_eq!(values(shell, "erased").await, "");
+        shell.run(&format!("{} --yes", suggested(&ran.stderr))).await;
+        assert_eq!(values(shell, "erased").await, "good");
+    }
+    for harmless in [
+        "kvorum put erased ''",
+        "kvorum put erased",
+        "kvorum put erased-not",
+    ] {
+        assert_eq!(shell.try_run(harmless).await.stderr, "");
+    }
+}
+
+async fn edit_warns_if_json_no_longer_parses(shell: &Shell, directory: &Path) {
+    for (before, after, warns) in [
+        ("[1]", "[1,]", true),
+        ("\u{feff} {}", "{", true),
+        ("[1]", "[2]", false),
+        ("[section]", "[other]", false),
+        ("80", "http", false),
+    ] {
+        shell.fill(["syntax"], before).await;
+        let ran = edit(shell, directory, "syntax", &format!("printf '{after}' >")).await;
+        assert_eq!(
+            (ran.code, ran.stderr.contains("was JSON")),
+            (Some(0), warns),
+            "{ran:?}"
+        );
+        assert!(values(shell, "syntax").await.ends_with(after));
+    }
 }
 
 async fn put_writes_only_if_its_condition_holds(shell: &Shell) {
