@@ -227,6 +227,12 @@ impl Configuration {
         }
         let checked = config.settings.serve.validate();
         checked.map_err(|e| Failure::usage(config.origins.substitute(&e.to_string())))?;
+        // Under the name of a replaced system, its defaults are no surprise.
+        if sources.started_as.is_none() {
+            config
+                .warnings
+                .extend(store_flags.warning(&config.settings.serve));
+        }
         Ok(config)
     }
 

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use clap::Args;
 use kvorum_cli::failure::Failure;
-use kvorum_options::{Address, InitialMember};
+use kvorum_options::{Address, InitialMember, MemberOptions};
 
 use super::Translation;
 use super::host::Host;
@@ -58,6 +58,33 @@ impl StoreFlags {
             ("metrics-port", self.metrics_port.is_some()),
         ];
         given.iter().find(|(_, given)| *given).map(|(flag, _)| *flag)
+    }
+
+    /// Says what these flags have selected, if one is set. `--port` is also the usual guess for kvorum's own port.
+    pub(crate) fn warning(&self, options: &MemberOptions) -> Option<String> {
+        let flag = self.first()?;
+        let mut addresses: Vec<String> = options.listen_client.iter().map(Address::to_string).collect();
+        if !options.listen_client.contains(&options.listen_peer) {
+            addresses.push(options.listen_peer.to_string());
+        }
+        addresses.extend(
+            options
+                .listen_client_optional
+                .iter()
+                .map(|address| format!("{address} (if it is free)")),
+        );
+        let encryption = if options.allow_plaintext {
+            " with plaintext allowed"
+        } else {
+            ""
+        };
+        Some(format!(
+            "--{flag} has selected the defaults of {FAMILY}: the member listens on {}{encryption}, and its data directory \
+             is {}; for kvorum's own defaults, use --listen-client 127.0.0.1:{} instead",
+            addresses.join(", "),
+            options.data_dir.display(),
+            self.port.unwrap_or(PORT)
+        ))
     }
 }
 

@@ -602,3 +602,21 @@ async fn starts_that_cannot_be() {
     member.terminate();
     assert!(member.end(Duration::from_secs(10)).await.success());
 }
+
+#[tokio::test]
+async fn port_says_that_it_selects_the_defaults_of_raft_kv_store() {
+    let warning = crate::program::try_run(&["config", "--port=7"]).await.stderr;
+    for part in [
+        "defaults of raft-kv-store",
+        ":7, ",
+        ":9090",
+        ":9091",
+        "plaintext",
+        "/tmp/raft-data/node-1",
+        "--listen-client 127.0.0.1:7",
+    ] {
+        assert!(warning.contains(part), "{part}: {warning}");
+    }
+    let expected = crate::program::try_run(&["config", "--port=7", "--started-as=raft-kv-store"]).await;
+    assert_eq!(expected.stderr, "");
+}
