@@ -38,6 +38,7 @@ use std::ffi::OsString;
 use std::io::{self, Write};
 use std::pin::Pin;
 
+pub use command::definition;
 use global::Global;
 use kvorum_cli::failure::{self, Failure};
 use kvorum_client::Error;

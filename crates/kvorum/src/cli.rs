@@ -1,5 +1,6 @@
 //! The command line: its parsing, the layout of the help, and usage errors.
 
+mod equivalents;
 mod secrets;
 
 use std::ffi::OsString;
@@ -107,7 +108,7 @@ pub fn parse(args: Vec<OsString>) -> Result<Command, ExitCode> {
     }
     let error = match parsed.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => return Ok(cli.command),
-        Err(error) => secrets::conceal(suggest_deletion(error, &args), &args),
+        Err(error) => explained(error, &args),
     };
     match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => Err(match failure::printed(error.print()) {
@@ -120,6 +121,20 @@ pub fn parse(args: Vec<OsString>) -> Result<Command, ExitCode> {
         }
         _ => Err(Failure::usage(one_line(&error.render().to_string(), &args)).report()),
     }
+}
+
+/// The error with the tips that fit the command line, and without secrets.
+fn explained(mut error: clap::Error, args: &[OsString]) -> clap::Error {
+    let Some(hint) = equivalents::hint(&error, args, &commands()) else {
+        return secrets::conceal(suggest_deletion(error, args), args);
+    };
+    error.remove(ContextKind::SuggestedSubcommand);
+    error.remove(ContextKind::SuggestedArg);
+    error.insert(
+        ContextKind::Suggested,
+        ContextValue::StyledStrs(vec![hint.into()]),
+    );
+    error
 }
 
 /// clap suggests names with a similar spelling, such as `promote` for `rm`. A word for deleting gets the command that deletes.
@@ -238,7 +253,7 @@ mod tests {
     fn check(args: &[&str], expected: &str) {
         let words: Vec<OsString> = args.iter().map(OsString::from).collect();
         let error = Cli::try_parse_from(args).err();
-        let error = error.map(|e| one_line(&suggest_deletion(e, &words).render().to_string(), &words));
+        let error = error.map(|e| one_line(&explained(e, &words).render().to_string(), &words));
         let error = error.unwrap_or_else(|| panic!("{args:?} was taken"));
         assert!(error.contains(expected), "{error}");
         assert!(!error.contains('\n'), "{error}");
@@ -257,7 +272,7 @@ mod tests {
         ] {
             let args: Vec<OsString> = format!("kvorum {line}").split(' ').map(OsString::from).collect();
             let error = definition().try_get_matches_from(&args).unwrap_err();
-            let text = secrets::conceal(error, &args).render().to_string();
+            let text = explained(error, &args).render().to_string();
             assert!(text.contains("***") && !text.contains("hunter2"), "{text}");
         }
     }
@@ -267,6 +282,24 @@ mod tests {
         check(&["kvorum", "rm", "k"], "exists: 'del';");
         check(&["kvorum", "remove", "k"], "exists: 'del';");
         check(&["kvorum", "member", "rm", "a"], "exists: 'remove';");
+    }
+
+    #[test]
+    fn words_of_etcdctl_get_their_equivalent() {
+        for (line, expected) in [
+            ("endpoint health", "'endpoint'; in kvorum, use `kvorum status`"),
+            ("endpoint --user a hashkv", "`kvorum etcdctl endpoint hashkv`"),
+            ("lease timetolive 1", "`kvorum lease ttl ID`"),
+            ("get k --keys-only", "found; in kvorum, use `kvorum ls PREFIX`"),
+            ("get k --sort-by=KEY", "found; `kvorum etcdctl get` accepts"),
+            ("member list -w table", "use --output"),
+            ("status --write-out=json", "use --output"),
+            ("member add a --peer-urls=b", "use --peer HOST:PORT"),
+            ("put k --keys-only", "a similar argument exists"),
+        ] {
+            let words: Vec<&str> = ["kvorum"].into_iter().chain(line.split(' ')).collect();
+            check(&words, expected);
+        }
     }
 
     #[test]

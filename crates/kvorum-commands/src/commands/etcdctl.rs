@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use clap::Args;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
-pub use kvorum_etcdctl::NAME;
+pub use kvorum_etcdctl::{NAME, definition};
 
 use crate::block_on;
 
