@@ -1,9 +1,14 @@
 # One-word commands. `make` alone lists them; `task NAME` does the same through Taskfile.yml.
 
 TARGET := $(or $(CARGO_TARGET_DIR),target)
-# How many pairs `make send` writes; and the members (HOST:PORT,...) for it and for `make ui`: those of docker-up.
+# How many pairs `make send` writes; and the members (HOST:PORT,...) for it: those of docker-up.
 N ?= 10000
 ENDPOINTS ?= localhost:7001,localhost:7002,localhost:7003,localhost:7004,localhost:7005
+# Unless the caller sets ENDPOINTS, `make ui` looks for a running cluster. `make send` writes, so it does not guess.
+UI_MEMBERS := --only --endpoints $(ENDPOINTS)
+ifeq ($(origin ENDPOINTS),file)
+UI_MEMBERS := $$(deploy/find-cluster || echo $(UI_MEMBERS))
+endif
 
 IMAGE := raft-kv-store:latest
 COMPOSE := docker compose --file deploy/compose.raft-kv.yaml
@@ -46,7 +51,7 @@ test: ## run all tests
 run-test: test ## the same as test
 
 ui: build ## serve the live page of the members on http://localhost:3000
-	bin/kvorum ui --listen 127.0.0.1:3000 --only --endpoints $(ENDPOINTS)
+	bin/kvorum ui --listen 127.0.0.1:3000 $(UI_MEMBERS)
 
 send: build ## write N random pairs to the leader: make send N=500 ENDPOINTS=localhost:9091,localhost:9092
 	bin/kvorum send $(N) --endpoints $(ENDPOINTS)
