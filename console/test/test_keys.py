@@ -55,6 +55,27 @@ def test_tree_opens_lazily_with_counts_and_sizes(page, store):
     assert page.run(is_inside, page.element(".tree a[title$='long-0001'] .end"))
 
 
+def test_folder_shows_the_beginnings_of_values_except_for_secrets(page, store):
+    shown = {
+        "a": ("<b>80", "<b>80"),
+        "b": ("one:\n  two", "one: two"),
+        "c/inner": ("1", ""),
+        "data": ("\0\1", "(binary)"),
+        "db-password": ("hunter2", "(hidden)"),
+        "json": ('{"apiKey":"hunter2"}', "(hidden)"),
+        "large": ("x" * 100000, "x" * 120 + "…"),
+        "pem": ("-----BEGIN PRIVATE KEY-----\nhunter2", "(hidden)"),
+        "url": ("postgres://shop:hunter2@db/shop", "(hidden)"),
+    }
+    store.put({f"begin/{name}": value for name, (value, _) in shown.items()})
+    page.go("keys", path="begin/")
+    page.wait("the values", lambda: page.column("Contents", 1) == [text for _, text in shown.values()])
+    assert "hunter2" not in page.driver.page_source
+    page.audit("folder")
+    store.put({"begin/a": "81"})
+    page.wait("the new value", lambda: page.column("Contents", 1)[0] == "81")
+
+
 def test_search_finds_keys_and_values_and_resumes(page, store):
     store.put({f"find/{n:03}": f"a Needle {n}" for n in range(120)} | {"find/needle": "hay", "finder": "needle"})
     page.go("keys", path="find/")
@@ -178,6 +199,7 @@ def test_kubernetes_secret_is_hidden_until_asked_for(page, store):
         store.put({folder + "db": kubernetes(b"Secret", (1, applied), (2, message((1, b"password"), (2, password))))})
     store.put({folder + "json": '{"data":{"token":"hunter3"},"apiVersion":"v1","kind":"Secret"}'})
     for view in (
+        {"path": folder},
         {"path": folder, "tab": "changes"},
         {"path": folder, "q": "unter"},
         {"key": folder + "json"},

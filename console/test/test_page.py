@@ -131,7 +131,7 @@ def check_page_without_inspect(page, store):
     page.wait("the roles", lambda: sorted(page.column("Members", 1)) == ["follower", "follower", "leader"])
     page.wait("the version", lambda: page.column("Members", 3)[0].startswith("0."))
     page.go("keys", path="old/")
-    page.wait("the folder", lambda: [row[:2] for row in page.rows("Contents")] == [["a/", "2"], ["b", ""]])
+    page.wait("the folder", lambda: [(row[0], row[2]) for row in page.rows("Contents")] == [("a/", "2"), ("b", "")])
     page.click("b", ".detail")
     page.click("Edit")
     page.fill(value="4")

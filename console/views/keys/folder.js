@@ -1,5 +1,6 @@
 // A folder, or any other prefix: its contents, and the tabs and buttons that work on all its keys.
 
+import { readBeginnings } from "../../api/beginnings.js";
 import { read } from "../../api/gateway.js";
 import { isOnlySlash, listFolder } from "../../api/keys.js";
 import { lockOf } from "../../api/locks.js";
@@ -9,12 +10,13 @@ import { mayWriteFolder, mayWriteSomewhere } from "../../api/rights.js";
 import { state } from "../../api/state.js";
 import { count, plural, size } from "../../lib/format.js";
 import { link } from "../../lib/route.js";
+import { looksSecret } from "../../lib/secrets.js";
 import { openDialog } from "../../ui/dialog.js";
 import { html } from "../../ui/html.js";
 import { loaded } from "../../ui/load.js";
 import { badge, empty, keyLink, meter, notice, table, tabs } from "../../ui/parts.js";
 import { sampleButton } from "../demo.js";
-import { Changes } from "./changes.js";
+import { Changes, preview } from "./changes.js";
 import { DeleteFolder } from "./delete.js";
 import { lockQueue } from "./lock.js";
 import { SizeMap } from "./map.js";
@@ -23,9 +25,14 @@ import { pathTitle } from "./title.js";
 import { transferButtons } from "./transfer.js";
 import { Undo } from "./undo.js";
 
-/** @typedef {{ path: string, params: import("../../lib/route.js").Params }} Props */
+/**
+ * @typedef {{ path: string, params: import("../../lib/route.js").Params }} Props
+ * @typedef {import("../../api/keys.js").Folder & { beginnings: import("../../api/beginnings.js").Beginnings }} Page
+ */
 
 const PAGE = 100;
+/** Less is shown than is searched for signs of a secret. */
+const SHOWN_BYTES = 120;
 
 /**
  * The buttons that work on all keys, unless the user may not see the folder.
@@ -67,18 +74,34 @@ const nothingIn = (path, revision) =>
           . A <code>/</code> makes a folder.</p>${sampleButton()}`,
       );
 
+/**
+ * @param {import("../../api/keys.js").Child} child
+ * @param {string} [beginning]
+ */
+function valueCell({ path, value_bytes }, beginning) {
+  if (!beginning) return "";
+  if (looksSecret(path, beginning)) return html`<span class="preview">(hidden)</span>`;
+  if (beginning.includes("\0")) return html`<span class="preview">(binary)</span>`;
+  return preview(path, { value: beginning.slice(0, SHOWN_BYTES), value_bytes });
+}
+
 /** @param {Props} props */
 function Contents({ path, params: { start = "" } }) {
-  const load = async (/** @type {AbortSignal} */ signal) => {
+  const list = async (/** @type {AbortSignal} */ signal) => {
     const page = await listFolder(path, start, PAGE, signal);
     return isOnlySlash(path, page.children) && !start && !page.next ? listFolder("/", "", PAGE, signal) : page;
   };
+  const load = async (/** @type {AbortSignal} */ signal, /** @type {Page | undefined} */ known) => {
+    const folder = await list(signal);
+    return { ...folder, beginnings: await readBeginnings(folder, signal, known?.beginnings) };
+  };
   return loaded(
     { id: [path, start], what: "these keys", every: 2, load },
-    ({ prefix, revision, children, keys, next, is_restricted, is_partial, areSizesPartial }) => {
+    ({ prefix, revision, children, keys, next, is_restricted, is_partial, areSizesPartial, beginnings }) => {
       const largest = Math.max(...children.map(({ bytes }) => bytes || 0));
       const rows = children.map((child) => [
         html`${keyLink(child.path, child.is_folder, path)} ${child.lease && badge("", "lease")}`,
+        valueCell(child, beginnings.get(child.path)?.value),
         child.is_folder ? `${count(child.keys)}${is_partial ? "+" : ""}` : "",
         child.bytes >= 0
           ? html`<span class="sized">${size(child.bytes)}${child.is_folder && areSizesPartial && "+"}
@@ -92,7 +115,7 @@ function Contents({ path, params: { start = "" } }) {
       ${is_restricted && notice("info", "You see only the keys that your roles allow.")}
       ${isLock && lockQueue(prefix)}
       ${rows.length || next
-        ? table("Contents", ["Name", "#Keys", "#Size", "#Revision"], rows)
+        ? table("Contents", ["Name", "Value", "#Keys", "#Size", "#Revision"], rows)
         : nothingIn(path, revision)}
       <div class="bar">
         ${!start && keys > 0 && html`<span class="note">${is_partial && "At least "}${plural(keys, "key")} in all

@@ -10,6 +10,7 @@ macro_rules! files {
 
 /// The embedded files, as (path relative to the console, content).
 pub(super) const FILES: &[(&str, &[u8])] = files![
+    "api/beginnings.js",
     "api/cluster.js",
     "api/delete.js",
     "api/gateway.js",
@@ -34,6 +35,7 @@ pub(super) const FILES: &[(&str, &[u8])] = files![
     "lib/kubernetes.js",
     "lib/protobuf.js",
     "lib/route.js",
+    "lib/secrets.js",
     "lib/storage.js",
     "lib/treemap.js",
     "lib/value.js",
