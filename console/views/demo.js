@@ -1,10 +1,12 @@
 // The buttons that only `kvorum demo` offers: they disturb its members and load sample data.
 
+import { leadership, members } from "../api/cluster.js";
 import { call, messageOf } from "../api/member.js";
 import { isReadOnly, refreshes, state } from "../api/state.js";
 import { sentence } from "../lib/format.js";
 import { toast } from "../ui/dialog.js";
 import { Component, html } from "../ui/html.js";
+import { Card } from "../ui/parts.js";
 
 /** @type {Record<string, Record<string, string>>} The actions in each state of a member, with their labels. */
 const ACTIONS = {
@@ -13,6 +15,8 @@ const ACTIONS = {
   paused: { resume: "Resume", kill: "Kill" },
   "cut-off": { reconnect: "Reconnect", kill: "Kill" },
 };
+/** @type {Record<string, string>} How the overview describes a member that it offers. */
+const CONDITIONS = { running: "the leader", killed: "down", "cut-off": "partitioned" };
 const TIMEOUT_MS = 60000;
 
 export const isDemo = () => Boolean(state.config?.demo) && !isReadOnly();
@@ -50,3 +54,17 @@ export const demoButtons = (member) =>
 
 export const sampleButton = () =>
   isDemo() && html`<${Buttons} actions=${{ sample: "Load sample data" }} done="Loaded the sample data." />`;
+
+/** What to try first. It offers the failures of the leader, and the way back for each member that is disturbed. */
+export function DemoCard() {
+  const { leader } = leadership(members());
+  const offered = [...state.demo].filter(([name, condition]) => name === leader || condition !== "running");
+  return html`
+    <${Card} title="Try it" note=${html`<a href="#/raft">Disturb any member, and watch Raft</a>`}>
+      <div class="bar">${sampleButton()}<span>Adds the keys of a web shop, with a history and some traffic.</span></div>
+      ${offered.map(([name, condition]) => html`
+        <div class="bar" key=${name}>
+          <span><strong>${name}</strong> is ${CONDITIONS[condition] ?? condition}.</span>${demoButtons(name)}
+        </div>`)}
+    <//>`;
+}

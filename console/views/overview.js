@@ -9,7 +9,7 @@ import { count, duration, rounded, size } from "../lib/format.js";
 import { html } from "../ui/html.js";
 import { loaded } from "../ui/load.js";
 import { Card, keyLink, meter, notice, skeleton, unavailable } from "../ui/parts.js";
-import { isDemo, sampleButton } from "./demo.js";
+import { DemoCard, isDemo } from "./demo.js";
 import { Charts, clusterSamples } from "./overview/charts.js";
 import { Events } from "./overview/events.js";
 import { Findings } from "./overview/findings.js";
@@ -68,9 +68,8 @@ function Tiles() {
   const limit = softQuota ? `${size(quota)} (soft)` : size(quota);
   const main = fullest.main_prefixes.at(0);
   return html`
-    ${newest.keys === 0 && !isHidden && !writesGoElsewhere() && notice("info", html`<div class="bar">
-      <span>The store is empty. <a href="#/keys">Create a key</a>${isDemo() ? ", or start with some data:" : "."}</span>
-        ${sampleButton()}</div>`)}
+    ${newest.keys === 0 && !isHidden && !writesGoElsewhere() &&
+      notice("info", html`The store is empty. <a href="#/keys">Create a key</a>.`)}
     ${main && notice("warn", html`Space is low. ${keyLink(main.path, main.is_folder)} holds ${main.percent}% of the
       store, mostly as ${main.is_mostly_history ? "history" : "live keys"}.`)}
     <dl class="tiles">
@@ -89,6 +88,7 @@ export function Overview() {
   const { checkup, checkupError, site } = state;
   const missing = checkupError ? unavailable(checkupError, "findings, charts and events") : skeleton();
   return html`
+    ${isDemo() && html`<${DemoCard} />`}
     <${Tiles} />
     ${checkup && html`<${Findings} checkup=${checkup} />`}
     ${site && html`<${Sites} site=${site} />`}
