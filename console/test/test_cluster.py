@@ -1,6 +1,7 @@
 """Overview and Raft, and the page while members fail."""
 
 import json
+import os
 import re
 
 import pytest
@@ -158,6 +159,29 @@ def test_overview_shows_the_age_of_the_backup(blank, tmp_path):
         blank.wait("the tile", lambda: re.search(r"Age of the backup\n\d+ s\nnever verified", blank.text("main")))
         (tmp_path / "backup").rename(tmp_path / "away")
         blank.wait("the failure", lambda: "Age of the backup\nfails" in blank.text("main"))
+        blank.driver.get("about:blank")
+
+
+@pytest.mark.parametrize(
+    ("key", "culprit", "form"),
+    [("/apps/buggy/{}", "/apps/buggy/", "live keys"), ("/apps/state", "/apps/state", "history")],
+)
+def test_overview_names_the_prefix_that_fills_the_store(blank, tmp_path, key, culprit, form):
+    class Limited(Store):
+        def command(self, n):
+            return [*super().command(n), "--quota-bytes=2MiB"]
+
+    with Limited(KVORUM, str(tmp_path), 1) as store:
+        store.put({"/apps/quiet": "1"})
+        blank.open(store.url(), "#/overview")
+        blank.sees("Watchers", ".tiles")
+        assert "Space is low." not in blank.text("main")
+
+        for number in range(18):
+            store.put({key.format(number): os.urandom(100_000)})
+        blank.sees("Space is low.", ".notice")
+        notices = [" ".join(text.split()) for text in blank.texts(".notice")]
+        assert f"Space is low. {culprit} holds 99% of the store, mostly as {form}." in notices
         blank.driver.get("about:blank")
 
 

@@ -112,6 +112,21 @@ async fn warning_names_the_resource_of_kubernetes_without_any_setting() {
     .await;
 }
 
+#[tokio::test]
+async fn doctor_warns_of_leaked_leases_and_no_grant_is_refused() {
+    let cluster = Cluster::start(1, &["--memory-budget=8MiB"]).await;
+    let member = &cluster.members[0];
+    let leak = async |count: u32| {
+        let load = "bench lease --reads 0 --duration 1h --warmup 0s --in-flight 100 --connections 1";
+        kvorum(member, &format!("{load} --calls-max {count}")).await;
+    };
+    leak(6_000).await;
+    finding(member, "near-limit", "leases at 6000 of 7626").await;
+
+    leak(2_000).await;
+    assert_eq!(member.client().leases().await.unwrap().leases.len(), 8_000);
+}
+
 /// Compacts as Kubernetes does, so that at most half of the quota is retained. Then it stops compacting.
 #[tokio::test]
 async fn compacted_history_does_not_exhaust_the_quota_and_retained_history_does() {
