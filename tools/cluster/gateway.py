@@ -6,6 +6,7 @@ import http.client
 import json
 import select
 import ssl
+import urllib.parse
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any
@@ -102,6 +103,10 @@ class Connection:
     def post(self, path: str, request: Json) -> tuple[int, str]:
         """Like `get`, for the routes outside the gateway."""
         return self._exchange("POST", path, json.dumps(request).encode())
+
+    def put(self, key: str, value: bytes) -> Json:
+        """Writes through the API below /v1, where a large value costs neither base64 nor JSON."""
+        return self._result("put", *self._exchange("PUT", f"/v1/keys/{urllib.parse.quote(key)}", value))
 
     def call(self, method: str, request: Json) -> Json:
         status, text = self.post(f"/v3/{method}", request)

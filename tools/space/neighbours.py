@@ -7,11 +7,11 @@ import time
 from dataclasses import dataclass
 from functools import partial
 
-from gateway import call, encode, get, metrics
+from gateway import Connection, call, encode, get, metrics
 from store import FILL_PATIENCE_S, Application, Plan, Store, expect
 from waiting import eventually, until
 
-VALUE = encode(os.urandom(500_000))
+VALUE = os.urandom(500_000)
 # Each tenth value of the quiet application is so large that it waits in one queue with those of the runaways.
 QUIET_VALUES = [encode(os.urandom(size)) for size in [20_000] + 9 * [1500]]
 TIMEOUT_S = 30
@@ -46,7 +46,10 @@ class Observer:
         self.low_at: float | None = None
         self.warning_delay_s: float | None = None
 
-    def look(self, _number: int) -> None:
+    def look(self, number: int) -> None:
+        # Nothing compacts the store, so after the warning a few looks are enough to find its peak.
+        if self.warning_delay_s is not None and number % 5:
+            return
         sizes = [metrics(port)["etcd_mvcc_db_total_size_in_use_in_bytes"] for port in self.store.client_ports]
         self.peak_percent = max(self.peak_percent, 100 * max(sizes) / self.soft_quota_bytes)
         if self.peak_percent >= 80 and self.warning_delay_s is None:
@@ -87,8 +90,8 @@ class Balancer:
 
 
 def put_large(store: Store, key: str, number: int) -> None:
-    member = store.client(number % store.size)
-    call(member, "kv/put", {"key": encode(key.format(number)), "value": VALUE}, TIMEOUT_S)
+    with contextlib.closing(Connection(store.client(number % store.size), TIMEOUT_S)) as connection:
+        connection.put(key.format(number), VALUE)
 
 
 def check(load: Load, has_quota: bool, plan: Plan) -> str:
@@ -107,10 +110,17 @@ def check(load: Load, has_quota: bool, plan: Plan) -> str:
         balancer.restart_follower()
         time.sleep(plan.seconds / 2)
         store.check_members()
+        # An election fails writes whatever the quota does. It shows that the machine was too busy for the check.
+        elections = sum(store.log(n).count("became the leader") for n in range(store.size)) - 1
 
-    quiet.expect_no_failure()
-    peak = f"the store reached {observer.peak_percent:.1f} % of the soft quota"
-    expect(observer.peak_percent <= load.step + EXCESS_PERCENT_MAX, f"{peak}, but its step is {load.step} %")
     delay_s = observer.warning_delay_s
-    expect(delay_s is not None and delay_s <= WARNING_DELAY_S_MAX, f"the seconds until the warning were {delay_s}")
-    return f"{3 * quiet.successes} quiet writes passed, {peak}, and the prefix was named after {delay_s:.1f} s"
+    named = "never named" if delay_s is None else f"named after {delay_s:.1f} s"
+    report = (
+        f"{3 * quiet.successes} quiet writes passed, "
+        f"the store reached {observer.peak_percent:.1f} % of the soft quota, "
+        f"the prefix was {named}, and the leader changed {elections} times"
+    )
+    expect(quiet.successes and not quiet.errors, f"quiet writes have failed: {quiet.errors.most_common(3)}; {report}")
+    expect(observer.peak_percent <= load.step + EXCESS_PERCENT_MAX, f"the step is at {load.step} %; {report}")
+    expect(delay_s is not None and delay_s <= WARNING_DELAY_S_MAX, f"the warning is late; {report}")
+    return report
