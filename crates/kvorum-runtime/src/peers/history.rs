@@ -78,6 +78,11 @@ impl OwnHistory {
         namesakes
     }
 
+    /// Whether members rejoin by themselves when they start with an empty directory.
+    fn discovers(&self) -> bool {
+        self.options.formation.discover.is_some()
+    }
+
     fn read(&self) -> History {
         History::of(&self.state.view()).expect("the applier stores only configurations that it has decoded")
     }
@@ -153,6 +158,7 @@ impl PeerNet {
         let side = Side {
             name: &identity.name,
             has_majority: has_quorum(&status),
+            discovers: self.shared.history.discovers(),
         };
         let mut links = self.shared.links();
         links.rivals().expire(clock::now(), &own);
@@ -175,7 +181,11 @@ impl PeerNet {
             lines.push(side.describe(&name, "the committed entries differ", true));
         }
         let namesakes = self.shared.history.recent_namesakes();
-        lines.extend(namesakes.keys().map(|name| describe_namesake(name)));
+        lines.extend(
+            namesakes
+                .keys()
+                .map(|name| describe_namesake(name, side.discovers)),
+        );
         lines
     }
 }
@@ -186,7 +196,7 @@ impl Shared {
     pub(super) fn note_namesake(&self, name: String) {
         let mut namesakes = self.history.recent_namesakes();
         if namesakes.len() < MEMBERS_MAX && namesakes.insert(name.clone(), Instant::now()).is_none() {
-            tracing::error!("{}", describe_namesake(&name));
+            tracing::error!("{}", describe_namesake(&name, self.history.discovers()));
         }
     }
 
@@ -403,6 +413,7 @@ async fn await_replica(holds: impl Fn() -> bool) -> Result<(), Status> {
 struct Side<'a> {
     name: &'a str,
     has_majority: bool,
+    discovers: bool,
 }
 
 impl Side<'_> {
@@ -423,22 +434,24 @@ impl Side<'_> {
     }
 
     fn describe(&self, peer: &str, difference: &str, is_member: bool) -> String {
-        let replace = |name| {
-            format!(
-                "stop {name}, move its data directory aside, and run `kvorum member replace {}`",
-                word(name)
-            )
+        let replace = |name, place| {
+            let rejoin = if self.discovers {
+                "start it again: it rejoins by itself".to_owned()
+            } else {
+                format!("run `kvorum member replace {}`{place}", word(name))
+            };
+            format!("stop {name}, move its data directory aside, and {rejoin}")
         };
         let remedy = if !is_member {
             // A healthy member may have its name by now.
             "to go on without its writes, stop that process, which is no member here, unless you have just done so".to_owned()
         } else if self.has_majority {
-            format!("to go on without its writes, {}", replace(peer))
+            format!("to go on without its writes, {}", replace(peer, ""))
         } else {
             // The peer may be part of a healthy majority, which must not lose it.
             format!(
-                "start any member that is down; if {peer} then has a majority and this member has none, {} there",
-                replace(self.name)
+                "start any member that is down; if {peer} then has a majority and this member has none, {}",
+                replace(self.name, " there")
             )
         };
         format!(
@@ -448,10 +461,15 @@ impl Side<'_> {
     }
 }
 
-fn describe_namesake(name: &str) -> String {
+fn describe_namesake(name: &str, discovers: bool) -> String {
+    let rejoin = if discovers {
+        "start its members again: they rejoin by themselves"
+    } else {
+        "add its members again with `kvorum member replace NAME`"
+    };
     format!(
         "{name}: this cluster was bootstrapped twice, as by a first member on an empty, restored or old disk, or it was recovered \
-         without members that still ran; stop the side with the wrong data, move its directories aside, and add its members again with `kvorum member replace NAME`"
+         without members that still ran; stop the side with the wrong data, move its directories aside, and {rejoin}"
     )
 }
 
@@ -492,10 +510,12 @@ mod tests {
         let healthy = Side {
             name: "a",
             has_majority: true,
+            discovers: false,
         };
         let cut_off = Side {
             name: "c",
             has_majority: false,
+            discovers: false,
         };
         for advice in [
             healthy.describe("c", "why", true),

@@ -278,10 +278,14 @@ impl Cluster<'_> {
     }
 
     fn unequal(&self) -> Option<Finding> {
+        let replace = match self.wanted {
+            Some(_) => "restart it with an empty one. It rejoins by itself",
+            None => "run `kvorum member replace NAME` for it",
+        };
         let texts = [
             &format!("{}.", unequal_members(self.statuses())?),
             "One of them has run on an old copy of its data, or its store is damaged.",
-            "Find the member that differs from the majority, keep its directory, and run `kvorum member replace NAME` for it.",
+            &format!("Find the member that differs from the majority, keep its directory, and {replace}."),
             "kvorum etcdctl endpoint hashkv --cluster --endpoints MEMBER",
         ];
         finding("other-history", Critical, texts)
@@ -671,6 +675,33 @@ mod tests {
             assert!(format!("{found:?}").contains("its {details}"), "{found:?}");
         }
         assert_eq!(codes(|b| add(b, Condition::NoLeader)), "");
+    }
+
+    #[test]
+    fn member_that_rejoins_by_itself_needs_no_replacement_by_hand() {
+        let mut reports = healthy();
+        Condition::all().for_each(|condition| add(&mut reports[1], condition));
+        for status in reports.iter_mut().flat_map(|report| &mut report.status) {
+            status.cluster_uuid = vec![1].into();
+            status.digest = status.name.clone().into();
+        }
+        (reports[2].status, reports[2].reach) = (None, Reach::Unreachable.into());
+        let replacements = |wanted: Option<&[String]>| {
+            let cluster = Cluster {
+                reports: &reports,
+                own_id: 2,
+                wanted,
+                ..Cluster::default()
+            };
+            let mut findings = cluster.findings();
+            findings.retain(|found| found.advice.contains("member replace"));
+            codes_of(findings)
+        };
+        assert_eq!(
+            replacements(None),
+            "other-history , digest-differs b, member-down c"
+        );
+        assert_eq!(replacements(Some(&["a", "b", "c"].map(String::from))), "");
     }
 
     #[test]

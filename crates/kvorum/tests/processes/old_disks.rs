@@ -119,9 +119,10 @@ async fn old_disk_of_a_sole_voter_stops_at_the_first_contact_and_keeps_its_write
     for command in ["status", "doctor"] {
         let ran = try_run(&[command, "--endpoints", &second.client]).await;
         assert!(
-            ran.code != Some(0) && ran.stdout.contains("kvorum member replace n0"),
+            ran.code != Some(0) && ran.stdout.contains("stop n0, move its data directory aside"),
             "{ran:?}"
         );
+        assert!(!ran.stdout.contains("member replace"), "{ran:?}");
     }
 
     // A supervisor must not bring it back while the others are away.
@@ -159,7 +160,6 @@ async fn old_disk_of_a_sole_voter_takes_no_write_beside_its_running_cluster() {
 
     // What the messages advise ends the conflict.
     std::fs::rename(&old.data_dir, old.data_dir.with_extension("aside")).unwrap();
-    run(&["member", "replace", "n0", "--endpoints", &second.client]).await;
     old.start();
     assert!(has(old, "grown").await);
     eventually("the status is good", PATIENCE, async || {

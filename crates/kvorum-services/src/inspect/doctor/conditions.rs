@@ -5,6 +5,10 @@ use kvorum_proto::current::{Finding, MemberReport};
 
 use super::{Cluster, backup, id, name};
 
+/// The advice for [`Condition::DigestDiffers`] with automatic membership.
+const REJOIN_AFTER_DIFFERENCE: &str = "A member whose data differs from the majority's stops by itself. Keep its directory, check its \
+    disk and memory, and start it with an empty directory. It rejoins by itself.";
+
 pub(super) fn has(report: &MemberReport, condition: Condition) -> bool {
     in_report(report)
         .iter()
@@ -18,7 +22,13 @@ impl Cluster<'_> {
         let backup = report.backup.as_ref().map(backup::arguments).unwrap_or_default();
         Condition::all()
             .filter(|condition| self.believes(report, *condition) && !self.explains(report, *condition))
-            .map(|condition| condition.finding(name(report), &present, &backup))
+            .map(|condition| {
+                let mut found = condition.finding(name(report), &present, &backup)?;
+                if condition == Condition::DigestDiffers && self.wanted.is_some() {
+                    found.advice = REJOIN_AFTER_DIFFERENCE.to_owned();
+                }
+                Some(found)
+            })
             .collect()
     }
 
