@@ -50,15 +50,28 @@ impl Policy {
 
 /// The values are exact, so that the operator can set them again.
 fn settings(cluster: &ClusterState) -> BTreeMap<String, String> {
-    let size = |bytes: u64| format!("{bytes}B");
     let quotas = cluster.notes().quotas();
+    let soft_quota_bytes = Some(quotas.soft_quota_bytes).filter(|bytes| *bytes > 0);
     let settings = [
         ("history", span(cluster.settings.history_ms)),
         ("key-bytes-max", size(cluster.settings.key_bytes_max)),
         ("quota", quotas.quota_bytes.map_or("unset".to_owned(), size)),
-        ("soft-quota", size(quotas.soft_quota_bytes)),
+        ("soft-quota", soft_quota_bytes.map_or("unset".to_owned(), size)),
     ];
     settings.map(|(name, value)| (name.to_owned(), value)).into()
+}
+
+/// A size in the largest unit that divides it.
+fn size(bytes: u64) -> String {
+    let units = [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
+    match units
+        .into_iter()
+        .find(|(_, unit_bytes)| bytes.is_multiple_of(*unit_bytes))
+    {
+        _ if bytes == 0 => "0 (no limit)".to_owned(),
+        Some((unit, unit_bytes)) => format!("{}{unit}", bytes / unit_bytes),
+        None => format!("{bytes}B"),
+    }
 }
 
 fn describe(Permission { access, range }: &Permission) -> String {
@@ -76,5 +89,20 @@ fn describe(Permission { access, range }: &Permission) -> String {
         format!("{access} on the prefix \"{key}\"")
     } else {
         format!("{access} on \"{key}\" to \"{}\"", range.end.escape_ascii())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn absent_limit_is_not_shown_as_a_size() {
+        let settings = settings(&ClusterState::default());
+        assert_eq!([&settings["quota"], &settings["soft-quota"]], ["unset"; 2]);
+        assert_eq!(
+            [0, 1025, 1600 << 20].map(size),
+            ["0 (no limit)", "1025B", "1600MiB"]
+        );
     }
 }
