@@ -5,8 +5,9 @@ import time
 from dataclasses import dataclass
 
 from counted import Counted
+from gateway import get
 from store import Plan, Store, expect
-from waiting import PATIENCE_S, until
+from waiting import until
 
 EXTRA_SHARE_MAX = 0.01
 ROUNDS = 5
@@ -16,10 +17,13 @@ LOAD = (
 )
 # This is the period of the member's slowest timer.
 IDLE_S = 10
+# Under valgrind, a start takes minutes on a busy machine.
+PATIENCE_S = 600
 
 
 class CountedStore(Counted, Store):
-    pass
+    def wait_until_ready(self) -> None:
+        self.wait_until("the member serves", lambda: get(self.probe_port(0), "/readyz")[0] == 200, PATIENCE_S, 1)
 
 
 @dataclass(frozen=True)
@@ -59,5 +63,5 @@ def check(plan: Plan) -> str:
         f"a soft quota adds {put:.1%} to the {without.put:,.0f} instructions of a put, "
         f"and {idle:.1%} to the {without.idle_second:,.0f} of an idle second"
     )
-    expect(max(put, idle) <= EXTRA_SHARE_MAX, report)
+    expect(max(put, idle) <= EXTRA_SHARE_MAX, f"{report}; the counts are reliable only on an idle machine")
     return report

@@ -110,7 +110,7 @@ def check(load: Load, has_quota: bool, plan: Plan) -> str:
         balancer.restart_follower()
         time.sleep(plan.seconds / 2)
         store.check_members()
-        # An election fails writes whatever the quota does. It shows that the machine was too busy for the check.
+        # An election fails writes whatever the quota does. A machine that is too busy for the check causes some.
         elections = sum(store.log(n).count("became the leader") for n in range(store.size)) - 1
 
     delay_s = observer.warning_delay_s
