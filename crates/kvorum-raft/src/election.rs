@@ -53,7 +53,7 @@ impl Raft {
         {
             return self.send(message.from, MessageBody::Removed);
         }
-        self.patience.note_contact(message.from);
+        self.patience.note_contact(&message);
         let passes = match message.term.cmp(&self.hard_state.term) {
             std::cmp::Ordering::Greater => self.judge_higher_term(&message),
             std::cmp::Ordering::Less => self.judge_lower_term(&message),
@@ -225,6 +225,7 @@ impl Raft {
         self.clock.heard(from);
         self.patience.reset();
         self.turns_given = 0;
+        self.tried_successors.clear();
         if !self.is_hindered() {
             self.handover_time = 0;
         }

@@ -1,4 +1,4 @@
-//! How long a member lets an election run before it starts another one (EL18–EL21, FL4, FL5).
+//! How long a member lets an election run before it starts another one (EL18–EL22, FL4, FL5).
 //!
 //! An election needs two writes in a row: the candidate's vote, and then those of its voters. On slow disks, that takes longer
 //! than an election timeout, and each new term would discard the votes of the one before it.
@@ -8,6 +8,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+use crate::message::{Message, MessageBody};
 use crate::raft::Raft;
 use crate::types::{LogId, MemberId, Micros, Seq, Term};
 
@@ -21,7 +22,7 @@ pub(crate) struct Patience {
     term: Term,
     /// How many earlier elections have failed although a quorum was reachable.
     failures: u32,
-    /// The members whose messages have arrived since the last of those failures.
+    /// The members that have responded to this one since the last of those failures.
     reachable: BTreeSet<MemberId>,
     /// The write of the own term and vote, until it is durable.
     write: Option<VoteWrite>,
@@ -31,6 +32,8 @@ pub(crate) struct Patience {
     passed: u64,
     /// Whether another candidate of this term should begin the next election (EL21).
     has_better_rival: bool,
+    /// Whether this member has no vote in the running election, because its candidate has an older log (EL22).
+    has_stale_candidate: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -45,10 +48,14 @@ impl Patience {
         self.write.is_some()
     }
 
-    /// Records a message of `peer`.
-    pub fn note_contact(&mut self, peer: MemberId) {
-        if self.term != 0 {
-            self.reachable.insert(peer);
+    /// Records a message. Only a response shows that the link to its sender works in both directions.
+    pub fn note_contact(&mut self, message: &Message) {
+        let is_response = matches!(
+            message.body,
+            MessageBody::VoteReply { .. } | MessageBody::HigherTerm
+        );
+        if is_response && self.term != 0 {
+            self.reachable.insert(message.from);
         }
     }
 
@@ -75,6 +82,7 @@ impl Raft {
         }
         self.patience.term = term;
         self.patience.has_better_rival = false;
+        self.patience.has_stale_candidate = false;
         self.turns_given = 0;
         self.patience.write = Some(VoteWrite {
             seq: self.writes.issued() + 1,
@@ -102,15 +110,23 @@ impl Raft {
         self.clock.restart_timeout();
     }
 
-    /// EL21: records a request of `candidate`, whose log ends at `last`, which may show that the votes of this term are split.
-    ///
-    /// Nobody hears of a campaign while its vote is being written. On slow disks, random timeouts therefore rarely separate the
-    /// candidates, and all members need a rule that lets the same one go first.
+    /// Records that this member has refused `candidate`, whose log ends at `last`.
     pub(crate) fn note_candidate(&mut self, candidate: MemberId, last: LogId) {
+        if self.patience.term == 0 {
+            return;
+        }
         let (me, vote) = (self.options.id, self.hard_state.vote);
+
+        // EL22: without pre-votes, nothing shows that such a candidate can win, however long it gets.
+        if vote == 0 && last < self.log.last() && !self.options.pre_vote {
+            self.patience.has_stale_candidate = true;
+        }
+
+        // EL21: a campaign is not announced until its vote is written. On slow disks, random timeouts therefore rarely separate
+        // the candidates, and all members need a rule that lets the same one go first.
         let is_split = vote != 0 && vote != candidate;
         let goes_first = vote == me && (self.log.last(), Reverse(me)) > (last, Reverse(candidate));
-        if is_split && !goes_first && self.patience.term != 0 {
+        if is_split && !goes_first {
             self.patience.has_better_rival = true;
         }
     }
@@ -119,7 +135,9 @@ impl Raft {
     pub(crate) fn extend_election(&mut self) -> bool {
         if !self.patience.is_writing() {
             let factor = if self.patience.has_better_rival { 2 } else { 1 };
-            if self.patience.passed + 1 >= factor * self.patience.timeouts {
+            if self.patience.has_stale_candidate
+                || self.patience.passed + 1 >= factor * self.patience.timeouts
+            {
                 return false;
             }
             self.patience.passed += 1;

@@ -82,6 +82,8 @@ pub struct Raft {
     pub(crate) turns_given: u64,
     /// The time that its last handover was expected to take. It is 0 once this member follows and can write.
     pub(crate) handover_time: Micros,
+    /// The members to which it has tried to hand over because it cannot write, the latest last (TR5).
+    pub(crate) tried_successors: Vec<MemberId>,
     /// Set once this term's leader has sent an announcement (EL14).
     pub(crate) succession: Option<Succession>,
     pub(crate) outbox: Outbox,
@@ -201,6 +203,7 @@ impl Raft {
             is_damaged: false,
             turns_given: 0,
             handover_time: 0,
+            tried_successors: Vec::new(),
             succession: None,
             outbox,
             reported,

@@ -1,4 +1,6 @@
-//! Handing leadership over (thesis §3.10; TR1–TR4, MB6, FL3).
+//! Handing leadership over (thesis §3.10; TR1–TR5, MB6, FL3).
+
+use std::cmp::Reverse;
 
 use crate::interface::RefuseReason;
 use crate::message::MessageBody;
@@ -43,16 +45,19 @@ impl Raft {
         }
     }
 
-    /// The active voter that has most of the log; of equals the first.
+    /// The active voter that has most of the log; of equals the first. Voters that were tried in vain come last, and take
+    /// turns (TR5).
     fn best_successor(&self) -> Option<MemberId> {
         let leader = self.as_leader()?;
         let since = self.active_since();
         let voters = self.log.configuration().voters.iter().rev();
         let fit = voters.filter_map(|&id| {
             let peer = leader.peers.get(&id)?;
-            peer.could_lead(since).then_some((peer.matched, id))
+            let attempt = self.tried_successors.iter().position(|&tried| tried == id);
+            let rank = (Reverse(attempt), peer.matched);
+            peer.could_lead(since).then_some((rank, id))
         });
-        fit.max_by_key(|&(matched, _)| matched).map(|(_, id)| id)
+        fit.max_by_key(|&(rank, _)| rank).map(|(_, id)| id)
     }
 
     /// TR3: the same target changes nothing, another one replaces it, this member is done. One that is not fit
@@ -192,6 +197,9 @@ impl Raft {
     /// FL3, FL4: a leader whose own disk stalls or is full hands over, if the others are well. FL6: a damaged one
     /// does so even if the majority needs it, because it can still acknowledge.
     pub(crate) fn hand_over_if_disk_fails(&mut self) {
+        if !self.is_hindered() {
+            self.tried_successors.clear();
+        }
         let Some(leader) = self.as_leader() else { return };
         let oldest = self.writes.oldest_open();
         let overdue = oldest.map_or(0, |since| {
@@ -206,11 +214,15 @@ impl Raft {
         let is_fit = |id: &MemberId| match self.write_time_under(*id) {
             _ if self.is_damaged => has_answered(id),
             None => false,
+            // TR5: before the first commit of a term, slower voters have not yet shown that they could lead.
+            Some(_) if self.tried_successors.contains(id) && !self.has_committed_own_term() => false,
             Some(_) if self.is_hindered() && has_answered(id) => true,
             // TR4: if all disks are slow, the own write ends sooner than a handover would.
             Some(write_time) => overdue > HANDOVER_SYNCS * write_time,
         };
         if let Some(target) = self.best_successor().filter(is_fit) {
+            self.tried_successors.retain(|&tried| tried != target);
+            self.tried_successors.push(target);
             self.start_transfer(target, false);
         }
     }

@@ -1,4 +1,4 @@
-//! Elections and handovers while syncs take a large part of T_min, which is 1 s (EL18–EL21, TR3, TR4, FL4).
+//! Elections and handovers while syncs take a large part of T_min, which is 1 s (EL18–EL22, TR3–TR5, FL4).
 
 use std::collections::BTreeMap;
 
@@ -73,6 +73,12 @@ impl SlowCluster {
             }
             (0..100).for_each(|_| self.pass_millisecond());
         }
+    }
+
+    /// Gives all other members a newer log than `id`.
+    fn leave_behind(&mut self, id: MemberId) {
+        self.cluster.cuts.insert((1, id));
+        self.write_for(200);
     }
 
     fn kill_leader(&mut self) {
@@ -209,5 +215,61 @@ fn fl4_fast_members_that_cannot_write_let_a_slow_successor_win() {
                 "{sync_ms:?}, seed {seed}: {leadership:?}"
             );
         }
+    }
+}
+
+#[test]
+fn el19_a_member_that_only_receives_keeps_campaigning_at_its_usual_pace() {
+    for seed in 0..kvorum_testkit::scaled(6) {
+        let mut slow = SlowCluster::new(&[0; 3], false, seed);
+        slow.leave_behind(3);
+        slow.kill_leader();
+        slow.cluster.cuts.insert((2, 3));
+        assert_eq!(slow.elect_within(30_000), None);
+        slow.cluster.crash(3, 0);
+        for _ in 0..3 {
+            // A split vote may double one election (EL21).
+            let term = slow.term_of(2);
+            assert_eq!(slow.elect_within(4100), None);
+            assert!(slow.term_of(2) > term, "seed {seed}");
+        }
+    }
+}
+
+#[test]
+fn el22_a_member_does_not_wait_for_a_candidate_with_an_older_log() {
+    for seed in 0..kvorum_testkit::scaled(6) {
+        let mut slow = SlowCluster::new(&[0; 3], false, seed);
+        slow.leave_behind(3);
+        slow.kill_leader();
+
+        // While the disk of member 3 stalls, the elections of member 2 grow to their full length.
+        slow.sync_ms[2] = 1_000_000;
+        assert_eq!(slow.elect_within(60_000), None);
+        slow.cluster.cuts.insert((3, 2));
+        slow.sync_ms[2] = 0;
+        slow.batches.clear();
+        assert_eq!(slow.elect_within(10), None);
+
+        slow.cluster.cuts.clear();
+        slow.cluster.campaign(3);
+        assert!(slow.elect_within(2100).is_some(), "seed {seed}");
+    }
+}
+
+#[test]
+fn tr5_a_full_leader_tries_another_successor_after_one_has_failed() {
+    for seed in 0..kvorum_testkit::scaled(2) {
+        // Member 2 always catches up first, but it cannot receive the votes of the slow members.
+        let mut slow = SlowCluster::new(&[0, 0, 2500, 2500, 2500], true, seed);
+        slow.write_for(8000);
+        slow.cluster.cuts.extend([(3, 2), (4, 2), (5, 2)]);
+        slow.cluster.input(1, Input::CanWrite(false));
+        slow.write_for(90_000);
+        let leadership = slow.cluster.leader().map(|id| (id, slow.term_of(id)));
+        assert!(
+            leadership.is_some_and(|(id, term)| id > 2 && term <= 8),
+            "seed {seed}: {leadership:?}"
+        );
     }
 }
