@@ -422,6 +422,8 @@ impl Process {
             self.disconnected(env, host, handed);
         }
         let (now, has_leader) = (self.clock.local(env.now), self.node().leader() != 0);
+        let configuration = self.replica.node.raft().latest_configuration();
+        self.net.links.expect_members(now, configuration);
         for (peer, address) in self.net.links.search(now) {
             let question = self.net.links.question(peer);
             self.call(env, address, question, PATIENCE, Purpose::Greeting);

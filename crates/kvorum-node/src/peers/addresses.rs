@@ -51,14 +51,22 @@ impl AddressBook {
 
     /// Whether any address of this member is known.
     pub fn has(&self, id: MemberId) -> bool {
-        self.recorded.contains_key(&id) || self.announced.contains_key(&id)
+        self.books().iter().any(|book| book.contains_key(&id))
+    }
+
+    fn books(&self) -> [&BTreeMap<MemberId, Vec<String>>; 3] {
+        [&self.announced, &self.recorded, &self.hearsay]
     }
 
     /// The addresses at which to try this member, in this order.
     pub fn addresses(&self, id: MemberId) -> Vec<String> {
-        let books = [&self.announced, &self.recorded, &self.hearsay];
         let mut addresses: Vec<String> = Vec::new();
-        for address in books.into_iter().filter_map(|book| book.get(&id)).flatten() {
+        for address in self
+            .books()
+            .into_iter()
+            .filter_map(|book| book.get(&id))
+            .flatten()
+        {
             if !addresses.contains(address) {
                 addresses.push(address.clone());
             }
@@ -68,7 +76,7 @@ impl AddressBook {
 
     /// All peers with their addresses.
     pub fn peers(&self) -> BTreeMap<MemberId, Vec<String>> {
-        let ids = self.recorded.keys().chain(self.announced.keys());
+        let ids = self.books().into_iter().flat_map(BTreeMap::keys);
         ids.map(|id| (*id, self.addresses(*id))).collect()
     }
 }

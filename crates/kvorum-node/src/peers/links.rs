@@ -170,6 +170,11 @@ impl Links {
         let addresses = hello.addresses.iter().filter(|address| is_reachable(address));
         self.book.announce(hello.member, addresses.cloned().collect());
         self.hear_of(hello);
+        for (id, addresses) in &hello.others {
+            if self.outages.is_unlocated(*id) {
+                self.book.hear_of(*id, addresses.clone());
+            }
+        }
     }
 
     /// Records where the other member has reached peers that this member cannot reach.
@@ -179,6 +184,18 @@ impl Links {
                 self.book.hear_of(*id, addresses.clone());
             }
         }
+    }
+
+    /// Makes [`Links::search`] look for the members of the newest `configuration` that have no address here.
+    ///
+    /// A joiner lacks the address of an initial member that has not published its record. If the joiner leads, that member gets
+    /// neither the joiner's record nor a chance to publish its own.
+    pub fn expect_members(&mut self, now: Micros, configuration: &Configuration) {
+        let mut unlocated = configuration.members();
+        unlocated.retain(|&id| {
+            id != self.own().member && !self.book.has(id) && self.acquaintance.check_not_removed(id).is_ok()
+        });
+        self.outages.set_unlocated(now, unlocated);
     }
 
     /// The members to ask now for the address of a peer that this member cannot reach. Send [`Links::question`], and
@@ -716,6 +733,23 @@ mod tests {
         links.receive(&process(2, 7, "b:2")).unwrap();
         assert_eq!(addresses(&links, 0, 2), ["b:2", "b:1"]);
         assert_eq!(links.hello(3).others[&2], ["b:2"]);
+    }
+
+    #[test]
+    fn a_member_without_a_record_is_sought_where_the_others_met_it() {
+        let mut links = links();
+        links.receive(&process(2, 7, "b:1")).unwrap();
+        links.expect_members(0, &voters(&[1, 2, 3]));
+        assert_eq!(links.search(1_000_000), [(2, "b:1".to_owned())]);
+        links.meet(&Hello {
+            others: BTreeMap::from([(3, vec!["c:1".to_owned()]), (4, vec!["d:1".to_owned()])]),
+            ..process(2, 7, "b:1")
+        });
+        assert_eq!(addresses(&links, 0, 3), ["c:1"]);
+        assert_eq!(addresses(&links, 0, 4), [""; 0], "it is no member");
+
+        links.expect_members(2_000_000, &voters(&[1, 2, 3]));
+        assert_eq!(links.search(100_000_000), []);
     }
 
     /// Perhaps only one of the two can detect that their histories differ. The one without a leader needs to log it.

@@ -1,6 +1,6 @@
 //! Decides when a member logs that it cannot reach a peer or has no leader.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_raft::{MemberId, Micros};
 
@@ -39,10 +39,21 @@ struct Search {
     pause: Micros,
 }
 
+impl Search {
+    fn begin(now: Micros) -> Search {
+        Search {
+            at: now + SEARCH_PAUSE,
+            pause: SEARCH_PAUSE,
+        }
+    }
+}
+
 /// The peers to which no connection opens.
 #[derive(Clone, Debug, Default)]
 pub struct Outages {
     peers: BTreeMap<MemberId, Outage>,
+    /// The members for which no address is known.
+    unlocated: BTreeSet<MemberId>,
     search: Option<Search>,
 }
 
@@ -51,10 +62,7 @@ impl Outages {
     /// answer only after a while.
     pub fn fail(&mut self, now: Micros, peer: MemberId, failure: Failure) -> bool {
         let outage = self.peers.entry(peer).or_insert_with(|| {
-            self.search = Some(Search {
-                at: now + SEARCH_PAUSE,
-                pause: SEARCH_PAUSE,
-            });
+            self.search = Some(Search::begin(now));
             Outage {
                 since: now,
                 latest: failure.clone(),
@@ -79,6 +87,18 @@ impl Outages {
         outage.is_some_and(|outage| !outage.reported.is_empty())
     }
 
+    /// Sets the members for which no address is known.
+    pub fn set_unlocated(&mut self, now: Micros, members: BTreeSet<MemberId>) {
+        if !members.is_subset(&self.unlocated) {
+            self.search = Some(Search::begin(now));
+        }
+        self.unlocated = members;
+    }
+
+    pub fn is_unlocated(&self, member: MemberId) -> bool {
+        self.unlocated.contains(&member)
+    }
+
     /// Why there is no connection to `peer`.
     pub fn latest(&self, peer: MemberId) -> Option<&Failure> {
         self.peers.get(&peer).map(|outage| &outage.latest)
@@ -96,7 +116,8 @@ impl Outages {
 
     /// Whether it is time to ask the others for the address of a peer.
     pub fn search(&mut self, now: Micros) -> bool {
-        let Some(search) = self.search.as_mut().filter(|_| !self.peers.is_empty()) else {
+        let is_needed = !self.peers.is_empty() || !self.unlocated.is_empty();
+        let Some(search) = self.search.as_mut().filter(|_| is_needed) else {
             return false;
         };
         let is_due = now >= search.at;

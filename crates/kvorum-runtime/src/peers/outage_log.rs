@@ -74,7 +74,9 @@ async fn watch_leader(shared: Weak<Shared>, rescue: String) {
 
 /// Asks reachable peers for the current addresses of unreachable peers. `Links::search` decides when to ask.
 fn search(shared: &Arc<Shared>) {
+    let status = shared.replica.status();
     let mut links = shared.links();
+    links.expect_members(clock::now(), &status.configuration);
     for (peer, address) in links.search(clock::now()) {
         let (net, question) = (
             PeerNet {
