@@ -19,6 +19,8 @@ type Hosts = BTreeMap<MemberId, Host>;
 const PATIENCE: Micros = 20_000_000;
 /// The terms that may pass from the break to the last answer.
 const TERMS_MAX: Term = 12;
+/// The manual promises that a follower which lags by more than this sends its clients to other members.
+const SHEDDING_LAG: Micros = 3_000_000;
 
 #[derive(Clone, Copy, Debug)]
 enum Defect {
@@ -136,6 +138,15 @@ pub(crate) fn ease_load_for_stragglers(env: &mut Env, hosts: &Hosts) {
     }
 }
 
+/// Whether a follower refuses its clients because of its lasting slowness. An entry waits for up to two syncs. If those alone
+/// exceed the lag that is allowed, no lighter load helps, because the holders of leases keep the faster quorum writing.
+fn must_shed(env: &Env, host: &Host) -> bool {
+    let is_shedding = host
+        .process()
+        .is_some_and(|process| process.node().health().is_shedding);
+    is_shedding && 2 * env.profile.slowness.sync.of(host.id) > SHEDDING_LAG
+}
+
 /// A minority that stays broken, and the answers that the other members still owe.
 #[derive(Debug)]
 pub(crate) struct Outage {
@@ -205,7 +216,8 @@ impl Outage {
             return Err(format!("the elections take {terms} terms beside {broken:?}"));
         }
         if env.now > self.began_at + env.profile.allow(PATIENCE) {
-            if self.is_paced_by_broken_disk(env, hosts) {
+            let is_shed = |probe: &Probe| must_shed(env, &hosts[&probe.member]);
+            if self.is_paced_by_broken_disk(env, hosts) || probes.iter().all(is_shed) {
                 return Ok(true);
             }
             return Err(format!(
