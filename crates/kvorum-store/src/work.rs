@@ -22,7 +22,7 @@ thread_local! {
 }
 
 /// Runs `read` on this thread. All ranges in it together walk over at most `records_max` records of the store; then it
-/// fails with [`StoreError::TooFar`].
+/// fails with [`StoreError::TooFar`]. The bound of an enclosing call holds as well.
 pub fn walk_at_most<T>(records_max: u64, read: impl FnOnce() -> T) -> T {
     struct Before(u64);
     impl Drop for Before {
@@ -30,8 +30,14 @@ pub fn walk_at_most<T>(records_max: u64, read: impl FnOnce() -> T) -> T {
             END.set(self.0);
         }
     }
-    let _before = Before(END.replace(walked().saturating_add(records_max)));
+    let end = END.get().min(walked().saturating_add(records_max));
+    let _before = Before(END.replace(end));
     read()
+}
+
+/// Whether the current read may wait for another one. A read with a bound may not, because others wait for its thread.
+pub fn may_block() -> bool {
+    END.get() == u64::MAX
 }
 
 /// Runs `read` on this thread. Its ranges fail with [`StoreError::TooFar`] soon after the `Arc` of `caller` is dropped.

@@ -15,7 +15,7 @@
 mod latest;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::ops::{Bound, ControlFlow};
+use std::ops::{Bound, ControlFlow, RangeInclusive};
 use std::sync::{PoisonError, RwLock, RwLockReadGuard};
 
 use bytes::Bytes;
@@ -246,9 +246,20 @@ impl LiveKeys {
     /// The keys that lie in a range and lived at a revision; `None` if the index does not know, or for a single key. `waiting`
     /// are the changes that the reader's view has and the index may not have.
     pub fn at(&self, range: &KeyRange, revision: Revision, waiting: &Waiting) -> Option<KeysAt<'_>> {
+        self.at_first_of(range, revision..=revision, waiting)
+    }
+
+    /// Like [`LiveKeys::at`], for the oldest of `revisions` that the index covers.
+    pub fn at_first_of(
+        &self,
+        range: &KeyRange,
+        revisions: RangeInclusive<Revision>,
+        waiting: &Waiting,
+    ) -> Option<KeysAt<'_>> {
         let keys = self.read();
         let known = keys.as_ref()?;
-        if revision < known.since || range.is_point() {
+        let revision = known.since.max(*revisions.start());
+        if revision > *revisions.end() || range.is_point() {
             return None;
         }
         let mut corrections = BTreeMap::new();
@@ -303,6 +314,10 @@ fn change_bytes(change: &LifeChange) -> usize {
 impl KeysAt<'_> {
     fn set(&self) -> &KeySet {
         &self.keys.as_ref().expect("checked at the beginning").set
+    }
+
+    pub fn revision(&self) -> Revision {
+        self.revision
     }
 
     /// How many there are in a part of the range.

@@ -25,7 +25,7 @@ use crate::inspect::replaced::Sampler;
 use crate::keys::{Gathering, Metadata, Waiting};
 use crate::layout::{read_record, split_data_key};
 use crate::leases::{LeaseRecord, Leases};
-use crate::read::{Shared, newest};
+use crate::read::{Counts, Shared, newest};
 use crate::samples::Samples;
 use crate::sessions::Sessions;
 use crate::site::chain::Chain;
@@ -57,6 +57,7 @@ pub(super) struct Core<V> {
     pub samples: Samples,
     pub timeline: Timeline,
     pub sampler: Sampler,
+    pub counts: Arc<Counts>,
     pub terms: Terms,
     pub term_marks: TermMarks,
     pub sessions: Sessions,
@@ -107,6 +108,7 @@ impl<V: View> Core<V> {
             samples: Samples::default(),
             timeline: Timeline::default(),
             sampler: Sampler::new(published.state.revision),
+            counts: Arc::clone(&published.counts),
             terms: Terms::default(),
             term_marks: TermMarks::default(),
             sessions: Sessions::default(),

@@ -353,6 +353,7 @@ impl<S: Store> StateMachine<S> {
                 life_changes: Vec::new(),
                 times: Arc::clone(&timeline.times),
                 replaced: Arc::clone(&sampler.replaced),
+                counts: Arc::default(),
             })),
             cache: HeadCache::new(options.cache_bytes),
             keys: LiveKeys::default(),
@@ -621,6 +622,7 @@ impl<S: Store> StateMachine<S> {
             life_changes: self.core.life_changes.clone(),
             times: Arc::clone(&self.core.timeline.times),
             replaced: Arc::clone(&self.core.sampler.replaced),
+            counts: Arc::clone(&self.core.counts),
         });
     }
 }

@@ -40,7 +40,7 @@ pub(crate) fn answer_range(
     };
     // What is counted elsewhere need not be walked over.
     let counted = match request.count_only || push_down {
-        true => source.count(&request.range, at),
+        true => source.count_by_reading(&request.range, at)?,
         false => None,
     };
     let counted = counted.map(|count| i64::try_from(count).unwrap_or(i64::MAX));

@@ -1,6 +1,7 @@
 //! Reading the keyspace: views of published revisions, and what they answer.
 
 mod answer;
+mod count;
 mod hash;
 mod history;
 mod known;
@@ -14,6 +15,7 @@ use kvorum_model::{Error, KeyRange, KeyValue, Revision, limits};
 use kvorum_store::StoreError;
 
 pub(crate) use answer::{answer_range, drop_value, holds, takes_first};
+pub(crate) use count::Counts;
 pub use hash::KeyspaceHash;
 pub use history::{HistoryPage, Wanted};
 pub(crate) use history::{RequestedEvent, all_changes, authors_of};

@@ -67,6 +67,10 @@ pub(crate) trait Source {
     fn live_keys(&self) -> u64;
     /// How many keys of a range live, now or at an older revision; `None` if only a walk over all of them tells.
     fn count(&self, range: &KeyRange, at: Option<Revision>) -> Option<u64>;
+    /// Like [`Source::count`], but may read the store, if that saves the next page of a list a walk over its whole range.
+    fn count_by_reading(&self, range: &KeyRange, at: Option<Revision>) -> Result<Option<u64>, StoreError> {
+        Ok(self.count(range, at))
+    }
     /// A lower bound for the size of the first `records_max` records of a range, in bytes. It reads no record.
     fn least_bytes(
         &self,

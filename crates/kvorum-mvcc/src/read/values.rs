@@ -70,6 +70,10 @@ impl<S: Source> Source for WithPlaceholders<'_, S> {
         self.0.count(range, at)
     }
 
+    fn count_by_reading(&self, range: &KeyRange, at: Option<Revision>) -> Result<Option<u64>, StoreError> {
+        self.0.count_by_reading(range, at)
+    }
+
     fn point(&self, key: &Bytes, at: Option<Revision>) -> Result<Option<KeyValue>, StoreError> {
         Ok(self.0.point(key, at)?.map(with_placeholder))
     }

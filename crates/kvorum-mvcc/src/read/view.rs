@@ -13,7 +13,7 @@ use kvorum_model::{
 use kvorum_store::{Store, StoreError, View};
 
 use super::listing::break_if;
-use super::{RECORD_OVERHEAD_BYTES, check_revision_in_txn, newest, scan_at, takes_first};
+use super::{Counts, RECORD_OVERHEAD_BYTES, check_revision_in_txn, newest, scan_at, takes_first};
 use super::{
     ReadError, Reserve, Scan, Source, Visit, answer_range, check_bounds, check_revision, holds, kv_bytes,
 };
@@ -48,9 +48,10 @@ pub(crate) struct Published<V> {
     pub filter: Option<Arc<KeyFilter>>,
     /// Keys created and deleted up to this state that the index did not have when it was published.
     pub life_changes: Waiting,
-    /// These two go on to change after the state is published.
+    /// These three go on to change after the state is published.
     pub times: Arc<Times>,
     pub replaced: Arc<Replaced>,
+    pub counts: Arc<Counts>,
 }
 
 /// What the applier and the readers share.
@@ -532,6 +533,15 @@ impl<S: Store> Source for ReadView<S> {
         }
         let keys = self.shared.keys.at(range, at, &published.life_changes)?;
         Some(keys.count(range) as u64)
+    }
+
+    fn count_by_reading(&self, range: &KeyRange, at: Option<Revision>) -> Result<Option<u64>, StoreError> {
+        match self.count(range, at) {
+            None => self
+                .count_without_index(range, at.unwrap_or(self.revision()))
+                .map(Some),
+            indexed => Ok(indexed),
+        }
     }
 
     /// The index knows the sizes of the values that have not changed since `at`.

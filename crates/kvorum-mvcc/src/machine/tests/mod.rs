@@ -5,6 +5,7 @@
 mod auth;
 mod authors;
 mod counted;
+mod counts;
 mod deletion_size;
 mod differential;
 mod expiry;
