@@ -9,15 +9,25 @@ use kvorum_model::EventKind;
 use kvorum_mvcc::exchange::{Contents, Extras};
 use kvorum_proto::authpb::UserAddOptions;
 use kvorum_proto::etcdserverpb::AlarmMember;
+use kvorum_store::sorter::Sorter;
 use prost::Message;
 
 use crate::bolt::{Tree, Writer};
 use crate::schema::{self, Place};
-use crate::sorter::{Item, Sorter};
 use crate::{Error, Progress};
 
 /// Records up to this size are sorted whole, which is faster than a second read.
 const SMALL_BYTES: usize = 512;
+/// A store whose sorted items take less needs no temporary file.
+const SORTER_BYTES: usize = if cfg!(test) { 2000 } else { 8 << 20 };
+
+// The first byte of an item in the sorter says what follows.
+/// The record of a deletion.
+const DELETION: u8 = 0;
+/// The record of a put.
+const SMALL_PUT: u8 = 1;
+/// The length of a put's record, and the key with which that can be read.
+const LARGE_PUT: u8 = 2;
 
 /// A snapshot whose size is known. It keeps its view of the store open.
 pub struct Export {
@@ -30,20 +40,32 @@ pub struct Export {
 impl Export {
     /// Scans the store. `progress` gets no total.
     pub fn plan(contents: Box<dyn Contents>, progress: Progress<'_>) -> Result<Export, Error> {
-        let (mut sorter, mut read) = (Sorter::new(contents.scratch_dir()), 0);
+        Export::scan(contents, progress).map_err(|error| match error {
+            Error::Io(error) if error.kind() == io::ErrorKind::StorageFull => {
+                let why = format!("{error}, or use the default format of `kvorum snapshot save`");
+                io::Error::new(error.kind(), why).into()
+            }
+            other => other,
+        })
+    }
+
+    fn scan(contents: Box<dyn Contents>, progress: Progress<'_>) -> Result<Export, Error> {
+        let mut sorter = Sorter::new(contents.scratch_dir(), SORTER_BYTES);
+        let mut read = 0;
         for version in contents.versions() {
             let version = version?;
             let (place, record) = (Place::of(&version), schema::record(version.kind, version.kv));
             let bytes = record.encoded_len();
-            let item = Item {
-                place,
-                record_bytes: u32::try_from(bytes).expect("a record is far below 4 GiB"),
-                is_whole: place.is_deletion || bytes <= SMALL_BYTES,
-            };
-            match item.is_whole {
-                true => sorter.push(item, &record.encode_to_vec())?,
-                false => sorter.push(item, &record.key)?,
-            }
+            sorter.push((place.revision, place.sub), |item| {
+                if place.is_deletion || bytes <= SMALL_BYTES {
+                    item.push(if place.is_deletion { DELETION } else { SMALL_PUT });
+                    record.encode(item).expect("a vector has room");
+                } else {
+                    item.push(LARGE_PUT);
+                    item.extend_from_slice(&bytes.to_le_bytes());
+                    item.extend_from_slice(&record.key);
+                }
+            })?;
             read += bytes as u64;
             if !progress(read, 0) {
                 return Err(Error::Cancelled);
@@ -79,23 +101,34 @@ impl Export {
                 writer.put(&key, &value)?;
             }
             if name == schema::KEY {
-                let mut record = Vec::new();
-                self.sorter.each(&mut |item, payload| {
-                    self.contents.renew();
-                    if item.is_whole {
-                        return Ok(writer.put(&item.place.encode(), payload)?);
-                    }
-                    if with_values {
-                        let kv = self.contents.record(payload, item.place.revision)?;
-                        record = schema::record(EventKind::Put, kv).encode_to_vec();
-                    }
-                    record.resize(item.record_bytes as usize, 0);
-                    Ok(writer.put(&item.place.encode(), &record)?)
-                })?;
+                self.write_changes(&mut writer, with_values)?;
             }
             writer.end_bucket(name)?;
         }
         Ok(writer.finish()?)
+    }
+
+    fn write_changes(&mut self, writer: &mut Writer<'_>, with_values: bool) -> Result<(), Error> {
+        let mut record = Vec::new();
+        self.sorter.each(|(revision, sub), item| {
+            self.contents.renew();
+            let (&kind, payload) = item.split_first().expect("an item begins with its kind");
+            let place = Place {
+                revision,
+                sub,
+                is_deletion: kind == DELETION,
+            };
+            if kind != LARGE_PUT {
+                return Ok(writer.put(&place.encode(), payload)?);
+            }
+            let (record_bytes, key) = payload.split_first_chunk().expect("a length comes first");
+            if with_values {
+                let kv = self.contents.record(key, revision)?;
+                record = schema::record(EventKind::Put, kv).encode_to_vec();
+            }
+            record.resize(usize::from_le_bytes(*record_bytes), 0);
+            Ok(writer.put(&place.encode(), &record)?)
+        })
     }
 }
 

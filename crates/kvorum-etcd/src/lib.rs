@@ -17,7 +17,6 @@ mod database;
 mod directory;
 mod export;
 mod schema;
-mod sorter;
 #[cfg(test)]
 mod tests;
 

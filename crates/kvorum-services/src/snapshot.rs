@@ -9,13 +9,13 @@ use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
+use aws_lc_rs::digest;
 use bytes::{Bytes, BytesMut};
 use kvorum_api::activity::client_address;
 use kvorum_api::replica::local::{LocalState, SnapshotFrames};
 use kvorum_etcd::{Error, Export};
 use kvorum_mvcc::exchange::Contents;
 use kvorum_proto::{SNAPSHOT_FORMAT, etcdserverpb as pb};
-use sha2::{Digest, Sha256};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::SendTimeoutError;
@@ -75,7 +75,7 @@ pub(crate) fn stream(
         version,
         remaining: 0,
         waiting: BytesMut::new(),
-        hash: Sha256::new(),
+        hash: digest::Context::new(&digest::SHA256),
     };
     tokio::task::spawn_blocking(move || {
         if let Err(error) = feed(source, &mut blobs) {
@@ -112,7 +112,8 @@ struct Blobs {
     /// The bytes that are not sent yet, with the padding and without the hash.
     remaining: u64,
     waiting: BytesMut,
-    hash: Sha256,
+    /// AWS-LC also has fast code for processors without SHA instructions, which `sha2` lacks.
+    hash: digest::Context,
 }
 
 impl Blobs {
@@ -120,7 +121,7 @@ impl Blobs {
     fn finish(&mut self) -> io::Result<()> {
         self.write_all(&vec![0; self.remaining as usize - self.waiting.len()])?;
         self.flush()?;
-        self.send(Bytes::copy_from_slice(&self.hash.clone().finalize()))
+        self.send(Bytes::copy_from_slice(self.hash.clone().finish().as_ref()))
     }
 
     fn send(&self, blob: Bytes) -> io::Result<()> {

@@ -24,6 +24,7 @@ pub mod history;
 mod key_map;
 pub mod lsm;
 mod mem;
+pub mod sorter;
 pub mod work;
 
 pub use key_map::{KeyMap, NODE_LEN_MAX};

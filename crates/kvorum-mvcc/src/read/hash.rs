@@ -10,35 +10,30 @@
 //! - A deletion exactly at the compaction is kept by etcd from 3.5.16 and 3.6 on, and hashed by none of them.
 //! - A restore with `--bump-revision` leaves a record without key and value in etcd. A standby of such an etcd hashes it, too.
 //!
-//! The records below the compaction are found in key order. Their checksums, each with its length, are gathered in
-//! bounded memory, sorted, and combined as zlib does it, so that no value is read twice and none is kept.
+//! One scan finds the records in key order. Their checksums, each with its length, are sorted by revision, and combined as zlib
+//! does it, so that no value is read twice and none is kept.
 
+use std::io;
 use std::ops::Bound;
 
 use bytes::Bytes;
-use kvorum_model::{Error, EventKind, KeyRange, KeyValue, Revision};
+use kvorum_model::{Error, KeyRange, KeyValue, Revision};
+use kvorum_store::sorter::{Position, Sorter};
 use kvorum_store::{Store, StoreError, View};
 
-use super::{Found, ReadError, ReadView, scan_at};
-use crate::layout::{
-    Change, DATA, HISTORY, corrupt, data_key, history_key, read_change, read_record, record_sub,
-    split_data_key,
-};
+use super::{ReadError, ReadView, scan_at};
+use crate::layout::{DATA, HISTORY, corrupt, is_live, raw_key, read_record, record_sub, split_data_key};
+use crate::retention::Retention;
 use crate::state::REMOVAL_KEY;
 
 const BUCKET: &[u8] = b"key";
 const TOMBSTONE: u8 = b't';
 /// etcd's compacted revision before the first compaction.
 const NEVER: Revision = -1;
-/// Checksums of records that are kept at one time: 24 MiB, twice that while they are gathered.
-const PIECES_MAX: usize = 1 << 20;
-/// Memory for the changes whose records are read together.
-const BATCH_BYTES: usize = 256 * 1024;
-/// After the last record of a keyspace.
-const LAST: Place = (Revision::MAX, u32::MAX);
-
-/// Main revision and the change's number within it.
-type Place = (Revision, u32);
+/// Memory for sorted checksums, which take 24 bytes each. More of them need a temporary file.
+const SORTER_BYTES: usize = 32 << 20;
+/// The number of large values that are read together.
+const BATCH_RECORDS: usize = if cfg!(test) { 3 } else { 1024 };
 
 /// The answer to etcd's HashKV.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,12 +51,8 @@ impl<S: Store> ReadView<S> {
     /// history: for a thread that may block.
     ///
     /// # Errors
-    /// `Compacted` and `FutureRevision`, as etcd answers.
+    /// `Compacted` and `FutureRevision`, as etcd answers. A store with over a million versions needs room for a temporary file.
     pub fn hash_kv(&self, revision: Revision) -> Result<KeyspaceHash, ReadError> {
-        self.hash_kv_with(revision, PIECES_MAX)
-    }
-
-    fn hash_kv_with(&self, revision: Revision, pieces_max: usize) -> Result<KeyspaceHash, ReadError> {
         let (current, compacted) = (self.revision(), self.compacted());
         if revision > current {
             return Err(Error::FutureRevision.into());
@@ -70,12 +61,13 @@ impl<S: Store> ReadView<S> {
             return Err(Error::Compacted.into());
         }
         let revision = if revision == 0 { current } else { revision };
-        let view = self.store_view();
-        let crc = crc32c::crc32c(BUCKET);
-        let bump = self.following().map_or(0, |following| following.bump);
-        let crc = hash_kept(view, (bump, compacted), revision, crc, pieces_max)?;
+        let mut checksums = Checksums(Sorter::new(self.store_view().scratch_dir(), SORTER_BYTES));
+        // etcd takes a negative revision, and finds no records.
+        if revision > 0 {
+            self.gather_checksums(revision, &mut checksums)?;
+        }
         Ok(KeyspaceHash {
-            hash: hash_changes(view, compacted, revision, crc, pieces_max)?,
+            hash: checksums.combine_after(crc32c::crc32c(BUCKET))?,
             compacted: if compacted == 0 { NEVER } else { compacted },
             revision,
         })
@@ -97,164 +89,104 @@ impl<S: Store> ReadView<S> {
         }
         Ok(crc)
     }
+
+    /// Adds the checksums of the records that etcd hashes at `revision`.
+    fn gather_checksums(&self, revision: Revision, checksums: &mut Checksums) -> Result<(), StoreError> {
+        let (view, compacted) = (self.store_view(), self.compacted());
+        let bump = self.following().map_or(0, |following| following.bump);
+        if bump != 0 && compacted != 0 {
+            checksums.add(Checksum::of_put((bump, 0), &KeyValue::default()))?;
+        }
+        let first_live = scan_at(view, &KeyRange::prefix(b""), revision)
+            .next()
+            .transpose()?;
+        let hashes_replaced = first_live.is_none() && bump == 0;
+
+        let mut retention = Retention::new(compacted);
+        let mut unread = Vec::new();
+        let from = Bound::Included(vec![DATA].into());
+        let to = Bound::Excluded(vec![DATA + 1].into());
+        for item in view.versions(from, to, compacted as u64..=revision as u64) {
+            let (stored, record) = item?;
+            let (prefix, main) = split_data_key(&stored)?;
+            if main > revision {
+                continue;
+            }
+            let is_newest = retention.begins(prefix);
+            let is_kept = retention.keeps(main, is_live(record.head())?);
+            if !is_kept || (main <= compacted && !is_newest && !hashes_replaced) {
+                continue;
+            }
+            if record.unread_bytes() == 0 {
+                checksums.add(Checksum::of_stored(&stored, &record.read()?)?)?;
+                continue;
+            }
+            unread.push(stored);
+            if unread.len() == BATCH_RECORDS {
+                checksums.add_unread(view, &std::mem::take(&mut unread))?;
+            }
+        }
+        checksums.add_unread(view, &unread)
+    }
 }
 
-/// The records at and below the compaction.
-fn hash_kept(
-    view: &impl View,
-    (bump, compacted): (Revision, Revision),
-    revision: Revision,
-    mut crc: u32,
-    pieces_max: usize,
-) -> Result<u32, StoreError> {
-    if compacted == 0 || revision <= 0 {
-        return Ok(crc);
+/// The checksums of single records, which arrive in any order.
+struct Checksums(Sorter);
+
+impl Checksums {
+    fn add(&mut self, checksum: Checksum) -> Result<(), StoreError> {
+        let fields = [checksum.crc, checksum.bytes].map(u32::to_le_bytes);
+        let write = |item: &mut Vec<u8>| item.extend_from_slice(fields.as_flattened());
+        self.0.push(checksum.position, write).map_err(sorting_failed)
     }
-    let any_live = scan_at(view, &KeyRange::prefix(b""), revision)
-        .next()
-        .transpose()?
-        .is_some();
-    let at = if any_live || bump != 0 {
-        revision
-    } else {
-        compacted
-    };
-    let (mut after, mut bump) = ((0, 0), (bump != 0).then_some((bump, 0)));
-    let empty = |place, crc| Marshalled::put(place, &KeyValue::default()).append_to(crc, &[]).0;
-    loop {
-        let (pieces, more) = gather(view, at, compacted, after, pieces_max)?;
-        for piece in &pieces {
-            crc = bump
-                .take_if(|bump| *bump < piece.at)
-                .map_or(crc, |bump| empty(bump, crc));
-            crc = combine(crc, piece.crc, piece.bytes);
-        }
-        match pieces.last() {
-            Some(last) if more => after = last.at,
-            _ => return Ok(bump.map_or(crc, |bump| empty(bump, crc))),
-        }
+
+    /// Large values lie all over the disk, so several are read at the same time.
+    fn add_unread(&mut self, view: &impl View, versions: &[Bytes]) -> Result<(), StoreError> {
+        let checksums = view.read_each(versions, |stored| {
+            let record = view.get(stored)?;
+            Checksum::of_stored(
+                stored,
+                &record.ok_or_else(|| corrupt("a listed version has no record"))?,
+            )
+        })?;
+        checksums.into_iter().try_for_each(|checksum| self.add(checksum))
+    }
+
+    /// Continues `crc` with all records in revision order.
+    fn combine_after(mut self, mut crc: u32) -> Result<u32, StoreError> {
+        let append = |_, item: &[u8]| {
+            let (fields, _) = item.as_chunks();
+            crc = combine(crc, u32::from_le_bytes(fields[0]), u32::from_le_bytes(fields[1]));
+            Ok(())
+        };
+        self.0.each(append).map_err(sorting_failed)?;
+        Ok(crc)
     }
 }
 
-/// One record's place in the order, its checksum and length.
-#[derive(Clone, Copy, Debug)]
-struct Piece {
-    at: Place,
+fn sorting_failed(error: io::Error) -> StoreError {
+    StoreError::Io(format!("cannot hash the keys: {error}"))
+}
+
+/// The checksum and the length of a record as etcd's backend holds it.
+struct Checksum {
+    position: Position,
     crc: u32,
-    bytes: u64,
+    bytes: u32,
 }
 
-/// The first `pieces_max` live records at revision `at` that were written after `after` and not after the compaction,
-/// in order; and whether there are more.
-fn gather(
-    view: &impl View,
-    at: Revision,
-    compacted: Revision,
-    after: Place,
-    pieces_max: usize,
-) -> Result<(Vec<Piece>, bool), StoreError> {
-    let mut pieces: Vec<Piece> = Vec::new();
-    let mut bound = LAST;
-    for found in scan_at(view, &KeyRange::prefix(b""), at) {
-        let Found::Stored { key, record } = found? else {
-            unreachable!("a view of the store knows only what is stored")
-        };
-        let place = (split_data_key(&key)?.1, record_sub(record.head())?);
-        if place.0 > compacted || place <= after || place > bound {
-            continue;
-        }
-        let kv = Found::Stored { key, record }.into_kv()?;
-        let (crc, bytes) = Marshalled::put(place, &kv).append_to(0, &kv.value);
-        pieces.push(Piece {
-            at: place,
-            crc,
-            bytes,
-        });
-        if pieces.len() > 2 * pieces_max {
-            bound = cut(&mut pieces, pieces_max);
-        }
+impl Checksum {
+    fn of_stored(stored: &Bytes, record: &Bytes) -> Result<Checksum, StoreError> {
+        let position = (split_data_key(stored)?.1, record_sub(record)?);
+        Ok(match read_record(stored, record)? {
+            Some(kv) => Checksum::of_put(position, &kv),
+            None => Checksum::of_deletion(position, &raw_key(stored)?),
+        })
     }
-    let mut more = bound != LAST;
-    if pieces.len() > pieces_max {
-        cut(&mut pieces, pieces_max);
-        more = true;
-    }
-    pieces.sort_unstable_by_key(|piece| piece.at);
-    Ok((pieces, more))
-}
 
-/// Keeps the first so many; the place of the last of them.
-fn cut(pieces: &mut Vec<Piece>, pieces_max: usize) -> Place {
-    let (_, last, _) = pieces.select_nth_unstable_by_key(pieces_max - 1, |piece| piece.at);
-    let last = last.at;
-    pieces.truncate(pieces_max);
-    last
-}
-
-/// The changes above the compaction.
-fn hash_changes(
-    view: &impl View,
-    compacted: Revision,
-    revision: Revision,
-    mut crc: u32,
-    pieces_max: usize,
-) -> Result<u32, StoreError> {
-    // A revision that is negative, as etcd takes it, has no changes: the interval is empty.
-    let from = Bound::Included(history_key(compacted + 1, 0));
-    let to = Bound::Excluded(history_key(revision.max(0) + 1, 0));
-    let (mut batch, mut bytes) = (Vec::new(), 0);
-    for item in view.range(from, to) {
-        let (stored, record) = item?;
-        let change = read_change(&stored, &record)?;
-        bytes += size_of::<Change>() + change.key.len();
-        batch.push(change);
-        if bytes >= BATCH_BYTES || batch.len() == pieces_max {
-            crc = hash_batch(view, &batch, crc)?;
-            batch.clear();
-            bytes = 0;
-        }
-    }
-    hash_batch(view, &batch, crc)
-}
-
-/// The records of puts lie all over the store, so several are read at the same time.
-fn hash_batch(view: &impl View, changes: &[Change], mut crc: u32) -> Result<u32, StoreError> {
-    let puts = changes.iter().filter(|change| change.kind == EventKind::Put);
-    let keys: Vec<Bytes> = puts.map(|put| data_key(&put.key, put.main)).collect();
-    let checksums = view.read_each(&keys, |at| {
-        let record = view.get(at)?;
-        let record = record.ok_or_else(|| corrupt("a put in the history has no record"))?;
-        let kv = read_record(at, &record)?;
-        let kv = kv.ok_or_else(|| corrupt("a put in the history is a deletion in the keyspace"))?;
-        let place = (kv.mod_revision, record_sub(&record)?);
-        Ok(Marshalled::put(place, &kv).append_to(0, &kv.value))
-    })?;
-    let mut checksums = checksums.into_iter();
-    for change in changes {
-        crc = match change.kind {
-            EventKind::Delete => {
-                let deletion = Marshalled::deletion((change.main, change.sub), &change.key);
-                deletion.append_to(crc, &[]).0
-            }
-            EventKind::Put => {
-                let (checksum, bytes) = checksums.next().expect("one for each put");
-                combine(crc, checksum, bytes)
-            }
-        };
-    }
-    Ok(crc)
-}
-
-/// A record as etcd's backend holds it, but for the value, which stands between the two parts.
-struct Marshalled {
-    head: Vec<u8>,
-    tail: Vec<u8>,
-}
-
-impl Marshalled {
     /// Fields 1 to 6 of `mvccpb.KeyValue`: key, create revision, mod revision, version, value, lease.
-    fn put(place: Place, kv: &KeyValue) -> Self {
-        let mut head = revision_key(place, kv.key.len());
+    fn of_put(position: Position, kv: &KeyValue) -> Checksum {
+        let mut head = revision_key(position, kv.key.len());
         push_bytes(&mut head, 1, &kv.key);
         push_integer(&mut head, 2, kv.create_revision);
         push_integer(&mut head, 3, kv.mod_revision);
@@ -262,29 +194,27 @@ impl Marshalled {
         push_length(&mut head, 5, kv.value.len());
         let mut tail = Vec::new();
         push_integer(&mut tail, 6, kv.lease);
-        Marshalled { head, tail }
+        Checksum::of_parts(position, &[&head, &kv.value, &tail])
     }
 
-    fn deletion(place: Place, key: &[u8]) -> Self {
-        let mut head = revision_key(place, key.len());
-        head.push(TOMBSTONE);
-        push_bytes(&mut head, 1, key);
-        Marshalled {
-            head,
-            tail: Vec::new(),
+    fn of_deletion(position: Position, key: &[u8]) -> Checksum {
+        let mut record = revision_key(position, key.len());
+        record.push(TOMBSTONE);
+        push_bytes(&mut record, 1, key);
+        Checksum::of_parts(position, &[&record])
+    }
+
+    fn of_parts(position: Position, parts: &[&[u8]]) -> Checksum {
+        let bytes: usize = parts.iter().map(|part| part.len()).sum();
+        Checksum {
+            position,
+            crc: parts.iter().copied().fold(0, crc32c::crc32c_append),
+            bytes: u32::try_from(bytes).expect("a record is far below 4 GiB"),
         }
-    }
-
-    /// The checksum of what `crc` is the checksum of and this record, and the record's length.
-    fn append_to(&self, crc: u32, value: &[u8]) -> (u32, u64) {
-        let crc = crc32c::crc32c_append(crc, &self.head);
-        let crc = crc32c::crc32c_append(crc, value);
-        let bytes = self.head.len() + value.len() + self.tail.len();
-        (crc32c::crc32c_append(crc, &self.tail), bytes as u64)
     }
 }
 
-fn revision_key((main, sub): Place, key_bytes: usize) -> Vec<u8> {
+fn revision_key((main, sub): Position, key_bytes: usize) -> Vec<u8> {
     let mut out = Vec::with_capacity(64 + key_bytes);
     out.extend_from_slice(&main.to_be_bytes());
     out.push(b'_');
@@ -324,14 +254,19 @@ fn push_varint(out: &mut Vec<u8>, mut value: u64) {
 const POLYNOMIAL: u32 = 0x82f6_3b78;
 /// 1, that is x^0.
 const ONE: u32 = 1 << 31;
-/// x^(8 · 2^n) for each n.
-const ZERO_BYTES: [u32; 64] = {
-    let mut table = [0; 64];
-    // x^8.
-    table[0] = ONE >> 8;
-    let mut n = 1;
-    while n < 64 {
-        table[n] = multiply(table[n - 1], table[n - 1]);
+/// At `[n][digit]`: x^(8 · digit · 256^n), which shifts a checksum by one digit of a length in base 256.
+static SHIFTS: [[u32; 256]; 4] = {
+    let mut table = [[ONE; 256]; 4];
+    // x^8 shifts by one byte.
+    let mut unit = ONE >> 8;
+    let mut n = 0;
+    while n < 4 {
+        let mut digit = 1;
+        while digit < 256 {
+            table[n][digit] = multiply(table[n][digit - 1], unit);
+            digit += 1;
+        }
+        unit = multiply(table[n][255], unit);
         n += 1;
     }
     table
@@ -351,12 +286,12 @@ const fn multiply(a: u32, mut b: u32) -> u32 {
 }
 
 /// The checksum of two byte strings from the checksum of each and the length of the second.
-fn combine(first: u32, second: u32, second_bytes: u64) -> u32 {
+fn combine(first: u32, second: u32, second_bytes: u32) -> u32 {
     let mut shifted = first;
-    let mut left = second_bytes;
-    while left != 0 {
-        shifted = multiply(ZERO_BYTES[left.trailing_zeros() as usize], shifted);
-        left &= left - 1;
+    for (shifts, digit) in SHIFTS.iter().zip(second_bytes.to_le_bytes()) {
+        if digit != 0 {
+            shifted = multiply(shifts[usize::from(digit)], shifted);
+        }
     }
     shifted ^ second
 }

@@ -17,7 +17,7 @@ fn apply(machine: &mut StateMachine<MemStore>, command: Command) {
     assert!(outcome.replies[0].result.is_ok(), "{:?}", outcome.replies);
 }
 
-/// Whatever background removal has done so far, and however little is gathered at one time.
+/// Whatever background removal has done so far.
 fn check(machine: &mut StateMachine<MemStore>, revision: Revision, expected: (u32, Revision, Revision)) {
     let (hash, compacted, hashed) = expected;
     let expected = KeyspaceHash {
@@ -25,14 +25,11 @@ fn check(machine: &mut StateMachine<MemStore>, revision: Revision, expected: (u3
         compacted,
         revision: hashed,
     };
-    for pieces_max in [PIECES_MAX, 1, 3] {
-        let view = machine.reader().view();
-        assert_eq!(
-            view.hash_kv_with(revision, pieces_max),
-            Ok(expected),
-            "at {revision}"
-        );
-    }
+    assert_eq!(
+        machine.reader().view().hash_kv(revision),
+        Ok(expected),
+        "at {revision}"
+    );
 }
 
 fn remove_compacted(machine: &mut StateMachine<MemStore>, now_ms: &mut u64) {
@@ -220,9 +217,8 @@ fn a_deletion_at_the_compaction_is_not_hashed() {
     let hash = machine.reader().view().hash_kv(4).unwrap().hash;
     let expected = {
         let kv = without.get(b"stays").unwrap().unwrap();
-        Marshalled::put((2, 0), &kv)
-            .append_to(crc32c::crc32c(BUCKET), &kv.value)
-            .0
+        let record = Checksum::of_put((2, 0), &kv);
+        combine(crc32c::crc32c(BUCKET), record.crc, record.bytes)
     };
     assert_eq!(hash, expected);
 }
@@ -232,8 +228,14 @@ fn checksums_combine() {
     let bytes: Vec<u8> = (0..5000u32).map(|n| (n * n % 251) as u8).collect();
     for cut in [0, 1, 2, 63, 64, 1000, 4999, 5000] {
         let (first, second) = bytes.split_at(cut);
-        let combined = combine(crc32c::crc32c(first), crc32c::crc32c(second), second.len() as u64);
+        let combined = combine(crc32c::crc32c(first), crc32c::crc32c(second), second.len() as u32);
         assert_eq!(combined, crc32c::crc32c(&bytes), "{cut}");
+    }
+    for length in [1 << 16, 1 << 24, 0x0102_0304, u32::MAX] {
+        assert_eq!(
+            combine(7, 9, length),
+            crc32c::crc32c_combine(7, 9, length as usize)
+        );
     }
 }
 
