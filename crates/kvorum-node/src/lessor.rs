@@ -159,13 +159,33 @@ impl Lessor {
         self.primary_in
     }
 
-    /// Another state took the place of the one that was followed. Never while this member is primary.
+    /// Another state took the place of the one that was followed.
+    ///
+    /// That also happens to a primary whose damaged store is rebuilt. It keeps what it has promised and proposed, because its
+    /// revocations and checkpoints may still be on their way through the log.
     pub(crate) fn reset(&mut self, records: &[LeaseRecord]) {
-        self.demote();
-        self.leases = records
-            .iter()
-            .map(|record| (record.id, Lease::new(record)))
-            .collect();
+        let mut former = std::mem::take(&mut self.leases);
+        self.wakes.clear();
+        self.revoking = 0;
+        for record in records {
+            match former.remove(&record.id) {
+                Some(mut lease) if self.primary_in != 0 && lease.granted == record.granted => {
+                    lease.remaining_s = record.remaining_s;
+                    self.wakes.insert((lease.wake, record.id));
+                    self.leases.insert(record.id, lease);
+                }
+                _ => self.grant(self.ran_at, record),
+            }
+        }
+    }
+
+    fn grant(&mut self, now: Micros, record: &LeaseRecord) {
+        let mut lease = Lease::new(record);
+        if self.primary_in != 0 {
+            lease.start(now, self.checkpoint_interval);
+            self.wakes.insert((lease.wake, record.id));
+        }
+        self.leases.insert(record.id, lease);
     }
 
     /// This member leads in `term`, and has applied an entry of it.
@@ -188,14 +208,7 @@ impl Lessor {
     /// Follows the state machine.
     pub(crate) fn applied(&mut self, now: Micros, change: &LeaseChange) {
         match change {
-            LeaseChange::Granted(record) => {
-                let mut lease = Lease::new(record);
-                if self.primary_in != 0 {
-                    lease.start(now, self.checkpoint_interval);
-                    self.wakes.insert((lease.wake, record.id));
-                }
-                self.leases.insert(record.id, lease);
-            }
+            LeaseChange::Granted(record) => self.grant(now, record),
             LeaseChange::Checkpointed { id, remaining_s } => {
                 if let Some(lease) = self.leases.get_mut(id) {
                     lease.remaining_s = *remaining_s;
@@ -481,5 +494,31 @@ mod tests {
                 open = ends(&mut lessor, now);
             }
         }
+    }
+
+    #[test]
+    fn a_primary_with_a_rebuilt_store_remembers_its_proposals() {
+        let [ending, checkpointed, new] = [(1, 2), (2, 10), (3, 10)].map(|(id, ttl_s)| LeaseRecord {
+            id,
+            ttl_s,
+            remaining_s: 0,
+            granted: 1,
+            granted_ms: 0,
+        });
+        let mut lessor = Lessor::new(SECOND);
+        lessor.reset(&[ending, checkpointed]);
+        lessor.promote(0, 7);
+        let now = 2 * SECOND;
+        let due = lessor.due(now);
+        assert_eq!((due.ends.len(), due.checkpoints.len()), (1, 1));
+
+        lessor.reset(&[ending, checkpointed, new]);
+        assert_eq!(lessor.renew(now, ending.id, SECOND), Renewal::Ending);
+        assert!(matches!(
+            lessor.renew(now, checkpointed.id, SECOND),
+            Renewal::Clear(Some(_))
+        ));
+        assert_eq!(lessor.renew(now, new.id, SECOND), Renewal::Renewed(10));
+        assert_eq!(lessor.due(20 * SECOND).ends.len(), 3);
     }
 }
