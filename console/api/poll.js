@@ -150,10 +150,10 @@ async function readRights(isCurrent) {
 }
 
 export async function readDemo() {
-  /** @type {{ members: { name: string, state: string }[], pause: typeof state.demoPause } | null} */
+  /** @type {{ members: { name: string, state: string }[], pause: typeof state.demoPause, recover: string } | null} */
   const answer = await call("", "demo/members", {}).catch(() => null);
   const demo = new Map(answer?.members.map((member) => [member.name, member.state]));
-  update({ demo, demoPause: answer?.pause ?? null });
+  update({ demo, demoPause: answer?.pause ?? null, demoRecover: answer?.recover ?? "" });
 }
 
 function poll() {

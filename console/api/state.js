@@ -77,6 +77,8 @@ export const state = {
   demo: new Map(),
   /** @type {{ member: string, message: string } | null} In `kvorum demo`: what a client saw of the last disturbance. */
   demoPause: null,
+  /** In `kvorum demo`: the command that recovers its cluster. */
+  demoRecover: "",
 };
 
 /** @param {Partial<typeof state>} [changes] */

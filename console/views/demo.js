@@ -55,6 +55,15 @@ export const demoButtons = (member) =>
 export const sampleButton = () =>
   isDemo() && html`<${Buttons} actions=${{ sample: "Load sample data" }} done="Loaded the sample data." />`;
 
+/** Offers to erase the disks of a majority, and then shows the command that restores the cluster. */
+function lostDisks() {
+  if ([...state.demo.values()].includes("empty"))
+    return html`<p role="status">Restore the cluster in a terminal: <code class="command">${state.demoRecover}</code></p>`;
+  return html`
+    <div class="bar"><${Buttons} actions=${{ "lose-disks": "Lose disks" }} />
+      <span>Erases the data of a majority, so that you can try <code>kvorum recover</code>.</span></div>`;
+}
+
 /** What to try first. It offers the failures of the leader, and the way back for each member that is disturbed. */
 export function DemoCard() {
   const { leader } = leadership(members());
@@ -66,5 +75,6 @@ export function DemoCard() {
         <div class="bar" key=${name}>
           <span><strong>${name}</strong> is ${CONDITIONS[condition] ?? condition}.</span>${demoButtons(name)}
         </div>`)}
+      ${lostDisks()}
     <//>`;
 }

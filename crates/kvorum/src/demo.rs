@@ -4,6 +4,7 @@
 //! the members gracefully. Their standard input is a pipe: if the demo is killed, the pipe closes and the members stop. The
 //! demo deletes the data directory only if it created it.
 
+mod backup;
 mod command;
 mod console;
 mod member;
@@ -11,13 +12,13 @@ mod network;
 mod probe;
 mod sample;
 mod screen;
+mod shell;
 
-use std::ffi::OsStr;
 use std::fs;
 use std::io::{BufRead, IsTerminal, Read};
 use std::net::{Ipv4Addr, TcpListener};
 use std::os::unix::fs::DirBuilderExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
@@ -34,12 +35,14 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
+use self::backup::Backup;
 use self::command::{Change, Command, HELP};
 use self::console::Console;
 use self::member::Member;
 use self::network::Network;
 use self::probe::Probe;
 use self::screen::{Line, Screen};
+use self::shell::{invocation, quoted};
 
 /// Interval between status requests to the members.
 const STATUS_INTERVAL: Duration = Duration::from_millis(500);
@@ -99,13 +102,15 @@ async fn execute(args: DemoArgs) -> Result<(), Failure> {
         }
     });
     let members: Vec<Member> = members.collect();
+    let backup = Backup::of(&members[0]);
     let mut demo = Demo {
         network: Network::start(members.iter().map(|member| member.peer_port)).await?,
-        console: Console::start(args.base_port, &members, &identity.tls)?,
+        console: Console::start(args.base_port, &members, &backup, &identity.tls)?,
         loading: JoinSet::new(),
         awaiting_sample: Vec::new(),
         traffic: None,
         probing: JoinSet::new(),
+        backup,
         members,
         identity,
         leader: None,
@@ -159,10 +164,12 @@ impl Directory {
                 made: Some(made),
             });
         };
-        fs::DirBuilder::new()
+        // The members' settings are also read from other working directories.
+        let path = fs::DirBuilder::new()
             .recursive(true)
             .mode(0o700)
             .create(&path)
+            .and_then(|()| std::path::absolute(&path))
             .map_err(|error| {
                 let what = failure::os(&error);
                 Failure::error(format!(
@@ -197,6 +204,7 @@ struct Demo {
     traffic: Option<JoinSet<()>>,
     /// The task that measures the pause after the last disturbance, while it runs.
     probing: JoinSet<Pause>,
+    backup: Backup,
     /// Credentials and certificates for status requests.
     identity: Identity,
     /// Name and term of the leader that was last reported.
@@ -221,6 +229,13 @@ impl Demo {
             () = signals.next() => return Ok(()),
         }
         self.introduce(args, directory);
+        if self.leader.is_none() {
+            let advice = self.backup.advice();
+            self.screen
+                .say(&format!("The members wait for a recovery; {advice}"));
+        } else {
+            self.backup.start_verifying();
+        }
         if args.sample {
             self.load_sample();
         }
@@ -250,6 +265,7 @@ impl Demo {
                     self.screen.event(&pause.message);
                     self.console.show_pause(Some(pause));
                 }
+                Some(Err(complaint)) = self.backup.verified() => self.screen.event(&complaint),
                 line = line => {
                     self.screen.entered(line.as_deref().unwrap_or_default());
                     let Some(line) = line else {
@@ -281,6 +297,10 @@ impl Demo {
                 let (Ok(text) | Err(text)) = self.change(change, n).await;
                 self.screen.say(&text);
             }
+            Ok(Command::LoseDisks) => {
+                let (Ok(text) | Err(text)) = self.lose_disks().await;
+                self.screen.say(&text);
+            }
             Ok(Command::Sample) => self.load_sample(),
         }
         Ok(true)
@@ -294,6 +314,7 @@ impl Demo {
         }
         let result = match Command::of_action(action, self.members.len() as u16) {
             Ok(Command::Member(change, n)) => self.change(change, n).await,
+            Ok(Command::LoseDisks) => self.lose_disks().await,
             Ok(_) => {
                 self.awaiting_sample.push(reply);
                 return self.load_sample();
@@ -383,6 +404,39 @@ impl Demo {
         result
     }
 
+    /// Starts a majority of the members on empty disks. Both the result and the error are a line for the user.
+    async fn lose_disks(&mut self) -> Result<String, String> {
+        // Without a backup, a majority of empty members could bootstrap a new cluster.
+        self.backup.require_verified().await?;
+        let count = self.members.len() as u16;
+        let first_lost = count - count / 2;
+        for n in first_lost..=count {
+            if self.members[usize::from(n - 1)].is_running() {
+                self.apply(Change::Kill, n).await?;
+            }
+        }
+        let lost = &self.members[usize::from(first_lost - 1)..];
+        lost.iter()
+            .try_for_each(Member::erase)
+            .map_err(|failure| failure.to_string())?;
+        let names: Vec<&str> = lost.iter().map(|member| member.name.as_str()).collect();
+        let text = format!(
+            "erased the data of {}; {}",
+            names.join(", "),
+            self.backup.advice()
+        );
+
+        // A recovery needs all members, so earlier failures end here.
+        for n in 1..=count {
+            if self.state(&self.members[usize::from(n - 1)]) != State::Running {
+                self.apply(Change::Restart, n).await?;
+            }
+        }
+        self.probing = JoinSet::new();
+        self.console.show_pause(None);
+        Ok(text)
+    }
+
     fn state(&self, member: &Member) -> State {
         if !member.is_running() {
             State::Killed
@@ -390,6 +444,8 @@ impl Demo {
             State::Paused
         } else if self.network.is_cut_off(member.peer_port) {
             State::CutOff
+        } else if member.is_empty {
+            State::Empty
         } else {
             State::Running
         }
@@ -433,6 +489,7 @@ impl Demo {
         }
     }
 
+    /// Also returns if the members wait for a recovery, which a data directory from an earlier run can cause.
     async fn wait_for_leader(&mut self) -> Result<(), Failure> {
         let deadline = Instant::now() + START_TIMEOUT;
         loop {
@@ -446,6 +503,9 @@ impl Demo {
             let led = statuses.iter().flatten().find(|s| s.role() == Role::Leader);
             if let (true, Some(leader)) = (all_up, led) {
                 self.leader = Some((leader.name.clone(), leader.term));
+                return Ok(());
+            }
+            if 2 * self.members.iter().filter(|member| member.is_empty).count() >= self.members.len() {
                 return Ok(());
             }
             if Instant::now() >= deadline {
@@ -502,7 +562,8 @@ impl Demo {
     }
 
     /// Requests the status of all members whose process runs and is not paused. `None` for the others, and for those that do not respond.
-    async fn ask(&self) -> Vec<Option<StatusResponse>> {
+    /// It also notes which members are empty.
+    async fn ask(&mut self) -> Vec<Option<StatusResponse>> {
         let is_asked = |member: &Member| member.is_running() && !member.is_paused();
         let running = self.members.iter().filter(|member| is_asked(member));
         let endpoints = running.map(|member| member.client.clone()).collect();
@@ -510,13 +571,14 @@ impl Demo {
             .await
             .unwrap_or_default();
         let mut answers = answers.into_iter();
-        self.members
-            .iter()
-            .map(|member| match is_asked(member) {
-                true => answers.next()?.status.ok(),
-                false => None,
-            })
-            .collect()
+        let status_of = |member: &mut Member| {
+            let status = is_asked(member).then(|| answers.next())??.status;
+            // An empty member stays so while it is silent.
+            member.is_empty =
+                (status.as_ref()).is_err_and(|error| member.is_empty || backup::awaits_recovery(error));
+            status.ok()
+        };
+        self.members.iter_mut().map(status_of).collect()
     }
 
     /// Checks all members, reports changes, and updates the status line.
@@ -557,6 +619,9 @@ impl Demo {
             match &leader {
                 Some((name, term)) => self.screen.event(&format!("{name} leads (term {term})")),
                 None if majority => self.screen.event("no leader"),
+                None if states.contains(&State::Empty) => {
+                    self.screen.event("no leader: members have lost their data")
+                }
                 None if states.contains(&State::CutOff) => self
                     .screen
                     .event("no leader: fewer than a majority of the members are connected"),
@@ -574,7 +639,9 @@ impl Demo {
             }
             _ => 0.0,
         };
-        self.revision = revision.map(|revision| (revision, now));
+        // A recovery raises the revision far, without any write.
+        let is_comparable = !states.contains(&State::Empty);
+        self.revision = revision.filter(|_| is_comparable).map(|revision| (revision, now));
         let mut line = Line::default();
         for ((member, status), state) in self.members.iter().zip(&statuses).zip(states) {
             line.member(&member.name, state, majority, status.as_ref());
@@ -590,6 +657,7 @@ impl Demo {
         self.screen.end();
         self.loading.abort_all();
         self.probing.abort_all();
+        self.backup.stop_verifying().await;
         self.traffic = None;
         if self.members.iter().any(Member::is_running) {
             eprintln!("stopping the members");
@@ -605,42 +673,6 @@ impl Demo {
             }
             member.kill().await;
         }
-    }
-}
-
-/// The command that runs this program from the current directory.
-fn invocation() -> String {
-    let Ok(program) = std::env::current_exe() else {
-        return "kvorum".to_owned();
-    };
-    let here = std::env::current_dir().unwrap_or_default();
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    typed(&program, &here, &path)
-}
-
-/// The name of the program if `PATH` finds it, else its relative path, else its absolute path.
-fn typed(program: &Path, here: &Path, path: &OsStr) -> String {
-    let name = program.file_name().unwrap_or_default();
-    let found = std::env::split_paths(path)
-        .map(|dir| dir.join(name))
-        .find(|file| file.is_file());
-    let same = |file: PathBuf| file.canonicalize().ok() == program.canonicalize().ok();
-    if found.is_some_and(same) {
-        return name.display().to_string();
-    }
-    let typed = match program.strip_prefix(here) {
-        Ok(relative) => format!("./{}", relative.display()),
-        Err(_) => program.display().to_string(),
-    };
-    quoted(Path::new(&typed))
-}
-
-/// Quotes a path for the shell, if necessary.
-fn quoted(path: &Path) -> String {
-    let path = path.display().to_string();
-    match path.contains(|c: char| c.is_whitespace() || "'\"\\$&;()<>|*?".contains(c)) {
-        true => format!("'{}'", path.replace('\'', "'\\''")),
-        false => path,
     }
 }
 
@@ -692,29 +724,6 @@ mod tests {
         assert!(!is_deposed(3, None));
         assert!(!is_deposed(3, Some(&follower(3))));
         assert!(is_deposed(3, Some(&follower(4))));
-    }
-
-    /// After `cargo run` in another directory, `PATH` may have no `kvorum`.
-    #[test]
-    fn the_program_is_named_so_that_the_shell_finds_it() {
-        let home = tempfile::tempdir().unwrap();
-        let (bin, other) = (home.path().join("bin"), home.path().join("other"));
-        for dir in [&bin, &other] {
-            fs::create_dir(dir).unwrap();
-            fs::write(dir.join("kvorum"), "").unwrap();
-        }
-        let program = bin.join("kvorum");
-        let check = |here: &Path, path: &[&Path], expected: &str| {
-            let path = std::env::join_paths(path).unwrap();
-            assert_eq!(typed(&program, here, &path), expected);
-        };
-        let absolute = program.display().to_string();
-        check(home.path(), &[], "./bin/kvorum");
-        check(&other, &[], &absolute);
-        check(&other, &[&bin], "kvorum");
-        check(&other, &[&other, &bin], &absolute);
-        let spaced = typed(Path::new("/a b/it's/kvorum"), &other, OsStr::new(""));
-        assert_eq!(spaced, r"'/a b/it'\''s/kvorum'");
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! The routes with which the console controls the members of `kvorum demo`. Only the demo's own server has them.
 //!
-//! `GET demo/members` returns the state of each member, and the last [`Pause`]. `POST demo/action` runs an [`Action`].
+//! `GET demo/members` returns the state of each member, the last [`Pause`], and the command that recovers the cluster.
+//! `POST demo/action` runs an [`Action`].
 
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Limited};
@@ -31,6 +32,8 @@ pub enum State {
     Paused,
     /// The process runs, but has no connection to its peers.
     CutOff,
+    /// The process runs, but has lost its data, and waits for a recovery.
+    Empty,
 }
 
 /// A request to the demo. `member` is a name.
@@ -45,6 +48,7 @@ pub enum Action {
     CutOff { member: String },
     Reconnect { member: String },
     Restart { member: String },
+    LoseDisks,
     Sample,
 }
 
@@ -77,6 +81,7 @@ pub struct Controls {
     members: watch::Receiver<Vec<(String, State)>>,
     actions: mpsc::Sender<(Action, Reply)>,
     pause: Option<watch::Receiver<Option<Pause>>>,
+    recover_command: Option<String>,
 }
 
 impl Controls {
@@ -90,6 +95,7 @@ impl Controls {
             members,
             actions,
             pause: None,
+            recover_command: None,
         }
     }
 
@@ -97,6 +103,13 @@ impl Controls {
     #[must_use]
     pub fn with_pause(mut self, pause: watch::Receiver<Option<Pause>>) -> Self {
         self.pause = Some(pause);
+        self
+    }
+
+    /// Shows `command` while members are [empty](State::Empty).
+    #[must_use]
+    pub fn with_recover_command(mut self, command: String) -> Self {
+        self.recover_command = Some(command);
         self
     }
 
@@ -129,7 +142,7 @@ impl Controls {
         let pause = self.pause.as_ref().and_then(|pause| pause.borrow().clone());
         uncached(
             StatusCode::OK,
-            &json!({ "members": members.collect::<Vec<_>>(), "pause": pause }),
+            &json!({ "members": members.collect::<Vec<_>>(), "pause": pause, "recover": self.recover_command }),
         )
     }
 

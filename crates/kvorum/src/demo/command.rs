@@ -10,6 +10,7 @@ pause N      freeze member N (SIGSTOP)
 resume N     let a paused member continue
 cut-off N    partition member N from its peers; clients still reach it
 reconnect N  connect member N to its peers again
+lose-disks   erase the data of a majority, to try `kvorum recover`
 sample       load sample data, and keep reading and writing a little
 quit         stop all members and exit";
 
@@ -18,6 +19,7 @@ pub enum Command {
     Status,
     /// Changes the member with this number, counted from 1.
     Member(Change, u16),
+    LoseDisks,
     Sample,
     Quit,
     Help,
@@ -51,6 +53,7 @@ impl Command {
         match (change, words.as_slice()) {
             (_, []) => Ok(Command::Nothing),
             (_, ["status" | "s"]) => Ok(Command::Status),
+            (_, ["lose-disks"]) => Ok(Command::LoseDisks),
             (_, ["sample"]) => Ok(Command::Sample),
             (_, ["quit" | "exit" | "q"]) => Ok(Command::Quit),
             (_, ["help" | "?"]) => Ok(Command::Help),
@@ -72,6 +75,7 @@ impl Command {
             Action::Resume { member } => (Change::Resume, member),
             Action::CutOff { member } => (Change::CutOff, member),
             Action::Reconnect { member } => (Change::Reconnect, member),
+            Action::LoseDisks => return Ok(Command::LoseDisks),
             Action::Sample => return Ok(Command::Sample),
             _ => return Err(format!("the demo does not support {action:?}")),
         };

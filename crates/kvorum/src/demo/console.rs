@@ -9,6 +9,7 @@ use kvorum_http::console::demo::{Action, Controls, Pause, Reply, State};
 use kvorum_http::console::ui::Ui;
 use tokio::sync::{mpsc, watch};
 
+use super::backup::Backup;
 use super::member::Member;
 
 /// Serves the console until it is dropped.
@@ -23,7 +24,7 @@ pub struct Console {
 
 impl Console {
     /// Listens on `port`, or on any free port if that one cannot be used.
-    pub fn start(port: u16, members: &[Member], tls: &TlsOptions) -> Result<Self, Failure> {
+    pub fn start(port: u16, members: &[Member], backup: &Backup, tls: &TlsOptions) -> Result<Self, Failure> {
         let cannot = |error| Failure::error(format!("cannot serve the console: {}", failure::os(&error)));
         let listener = TcpListener::bind(
             [port, 0]
@@ -42,7 +43,9 @@ impl Console {
         let (states, shown) = watch::channel(running.collect());
         let (pressed, actions) = mpsc::channel(1);
         let pause = watch::Sender::new(None);
-        let controls = Controls::new(shown, pressed).with_pause(pause.subscribe());
+        let controls = Controls::new(shown, pressed)
+            .with_pause(pause.subscribe())
+            .with_recover_command(backup.recover_command());
         let server = ui.with_demo(controls).start(listener);
         Ok(Console {
             address,

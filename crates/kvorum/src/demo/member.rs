@@ -1,7 +1,8 @@
 //! One member process of the demo.
 
-use std::fs::{File, OpenOptions};
-use std::io::{Read, Seek, SeekFrom};
+use std::collections::BTreeMap;
+use std::fs::{self, File, OpenOptions};
+use std::io::{ErrorKind, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
@@ -27,7 +28,12 @@ pub struct Member {
     pub peer_port: u16,
     /// File with the member's log, as text.
     pub log: PathBuf,
-    arguments: Vec<String>,
+    /// File with the member's settings, which `kvorum recover` reads too.
+    pub config: PathBuf,
+    /// Whether its last response said that it has no data, and waits for a recovery.
+    pub is_empty: bool,
+    data_dir: PathBuf,
+    settings: BTreeMap<&'static str, String>,
     process: Option<Child>,
     is_paused: bool,
 }
@@ -40,35 +46,30 @@ impl Member {
         let peer_port = base_port + 100 + n;
         let client = format!("127.0.0.1:{}", base_port + n);
         let cluster: Vec<String> = (1..=count).map(|n| format!("{}={}", name(n), peer(n))).collect();
-        let arguments = [
-            "serve",
-            "--until-stdin-closes",
-            "--env-file=",
-            "--name",
-            &name(n),
-            "--data-dir",
-            &directory.join(name(n)).to_string_lossy(),
-            "--initial-cluster",
-            &cluster.join(","),
-            "--cluster-token",
-            "demo",
-            "--listen-client",
-            &client,
-            "--listen-peer",
-            &listen_address(peer_port).to_string(),
-            "--advertise-peer",
-            &peer(n),
-        ]
-        .map(str::to_owned)
-        .to_vec();
-        let log = directory.join(format!("{}.log", name(n)));
+        let data_dir = directory.join(name(n));
+        let settings = BTreeMap::from([
+            ("name", name(n)),
+            ("data-dir", data_dir.display().to_string()),
+            ("initial-cluster", cluster.join(",")),
+            ("cluster-token", "demo".to_owned()),
+            ("listen-client", client.clone()),
+            ("listen-peer", listen_address(peer_port).to_string()),
+            ("advertise-peer", peer(n)),
+            ("backup-to", directory.join("backup").display().to_string()),
+            // With the default of a week, a demo that keeps running could fill the temporary directory.
+            ("backup-keep", "1h".to_owned()),
+            ("backup-base-interval", "1h".to_owned()),
+        ]);
         Member {
             name: name(n),
             client,
             peer: peer(n),
             peer_port,
-            log,
-            arguments,
+            log: data_dir.with_extension("log"),
+            config: data_dir.with_extension("toml"),
+            is_empty: false,
+            data_dir,
+            settings,
             process: None,
             is_paused: false,
         }
@@ -76,51 +77,55 @@ impl Member {
 
     /// Enables TLS, with the certificate `node` that all members share.
     pub fn secured(mut self, certificates: &Path) -> Self {
-        let file = |name: &str| certificates.join(name).display().to_string();
-        for (flag, name) in [
-            ("--cert-file", "node.crt"),
-            ("--key-file", "node.key"),
-            ("--peer-cert-file", "node.crt"),
-            ("--peer-key-file", "node.key"),
-            ("--peer-trusted-ca-file", "ca.crt"),
+        for (setting, name) in [
+            ("cert-file", "node.crt"),
+            ("key-file", "node.key"),
+            ("peer-cert-file", "node.crt"),
+            ("peer-key-file", "node.key"),
+            ("peer-trusted-ca-file", "ca.crt"),
         ] {
-            self.arguments.extend([flag.to_owned(), file(name)]);
+            let file = certificates.join(name).display().to_string();
+            self.settings.insert(setting, file);
         }
         self
     }
 
     /// Starts the process.
     pub fn start(&mut self) -> Result<(), Failure> {
-        let cannot = |what: &str, error: &std::io::Error| {
-            Failure::error(format!("cannot {what} for {}: {}", self.name, failure::os(error)))
-        };
+        // TOML reads strings as JSON writes them.
+        let line = |(name, value): (_, &String)| format!("{name} = {}\n", serde_json::json!(value));
+        let settings: String = self.settings.iter().map(line).collect();
+        fs::write(&self.config, settings).map_err(|error| self.cannot("write the settings", &error))?;
         let log = OpenOptions::new()
             .create(true)
             .append(true)
             .open(&self.log)
-            .map_err(|error| cannot("write the log", &error))?;
-        let program = std::env::current_exe().map_err(|error| cannot("find this binary", &error))?;
-        let mut command = Command::new(program);
-        command
-            .args(&self.arguments)
+            .map_err(|error| self.cannot("write the log", &error))?;
+        let process = own_program()?
+            .args(["serve", "--until-stdin-closes", "--env-file=", "--config"])
+            .arg(&self.config)
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
             .stderr(log)
             .process_group(0)
-            .kill_on_drop(true);
-        // Variables with settings in this shell are meant for other members.
-        for (name, _) in std::env::vars_os() {
-            if kvorum_settings::start::is_ours(&name.to_string_lossy()) {
-                command.env_remove(name);
-            }
-        }
+            .kill_on_drop(true)
+            .spawn();
         self.is_paused = false;
-        self.process = Some(
-            command
-                .spawn()
-                .map_err(|error| cannot("start a process", &error))?,
-        );
+        self.process = Some(process.map_err(|error| self.cannot("start a process", &error))?);
         Ok(())
+    }
+
+    /// Deletes the data directory of a member that does not run.
+    pub fn erase(&self) -> Result<(), Failure> {
+        assert!(!self.is_running(), "a running member would write its files again");
+        match fs::remove_dir_all(&self.data_dir) {
+            Err(error) if error.kind() != ErrorKind::NotFound => Err(self.cannot("delete the data", &error)),
+            _ => Ok(()),
+        }
+    }
+
+    fn cannot(&self, what: &str, error: &std::io::Error) -> Failure {
+        Failure::error(format!("cannot {what} for {}: {}", self.name, failure::os(error)))
     }
 
     /// True if the process was started and is not known to have ended.
@@ -184,6 +189,19 @@ impl Member {
     }
 }
 
+/// A command that runs this program. Variables with settings in this shell are meant for other members, so it does not get them.
+pub fn own_program() -> Result<Command, Failure> {
+    let program = std::env::current_exe()
+        .map_err(|error| Failure::error(format!("cannot find this binary: {}", failure::os(&error))))?;
+    let mut command = Command::new(program);
+    for (name, _) in std::env::vars_os() {
+        if kvorum_settings::start::is_ours(&name.to_string_lossy()) {
+            command.env_remove(name);
+        }
+    }
+    Ok(command)
+}
+
 /// Describes how a process ended that the demo did not stop. Its log has the reason only if it exited by itself.
 fn describe(status: ExitStatus, log: &Path) -> String {
     use std::os::unix::process::ExitStatusExt;
@@ -225,13 +243,8 @@ mod tests {
             (member.client.as_str(), member.peer.as_str()),
             ("127.0.0.1:7402", "127.0.0.1:7502")
         );
-        assert!(member.arguments.contains(&"/d/node-2".to_owned()));
-        assert!(
-            member
-                .arguments
-                .iter()
-                .any(|a| a.ends_with("node-3=127.0.0.1:7503"))
-        );
+        assert_eq!(member.settings["data-dir"], "/d/node-2");
+        assert!(member.settings["initial-cluster"].ends_with("node-3=127.0.0.1:7503"));
     }
 
     /// The last line of the log is not the reason for the end of a killed member.

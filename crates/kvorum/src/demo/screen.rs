@@ -48,6 +48,7 @@ impl Line {
             }
             None if state == State::Killed => (RED, "down", None),
             None if state == State::Paused => (RED, "paused", None),
+            None if state == State::Empty => (RED, "empty", None),
             None => (RED, "no answer", None),
         };
         self.shape.push_str(&format!("{name}={word} "));

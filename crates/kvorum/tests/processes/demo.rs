@@ -9,7 +9,7 @@ use base64::prelude::BASE64_STANDARD;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::Child;
 use tokio::time::timeout;
 
@@ -445,6 +445,36 @@ async fn the_demo_serves_and_leaves_no_trace() {
     assert_eq!(ended.code(), Some(0));
     demo.members_are_gone().await;
     assert!(!demo.data.exists(), "the demo's directory is still there");
+}
+
+#[tokio::test]
+async fn a_demo_that_ends_after_the_loss_of_disks_starts_again_for_the_recovery() {
+    let _turn = turn().await;
+    let kept = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let port = free_base_port().to_string();
+    let demo = async |typed: &str| {
+        let mut demo = command(["demo", "--base-port", &port, "--data-dir", "data"]);
+        let demo = demo.current_dir(kept.path()).stdin(Stdio::piped());
+        let mut demo = demo.stdout(Stdio::piped()).spawn().unwrap();
+        let mut input = demo.stdin.take().unwrap();
+        input.write_all(typed.as_bytes()).await.unwrap();
+        let ended = timeout(PATIENCE, demo.wait_with_output()).await.unwrap().unwrap();
+        assert!(ended.status.success(), "{ended:?}");
+        String::from_utf8(ended.stdout).unwrap()
+    };
+    let config = kept.path().canonicalize().unwrap().join("data/node-1.toml");
+    let recover = format!("recover --config {}", config.display());
+
+    let told = demo("kill 1\nlose-disks\nstatus\nstatus\nquit\n").await;
+    assert!(
+        told.contains("erased the data of node-2, node-3") && told.contains(&recover),
+        "{told}"
+    );
+    let told = demo("quit\n").await;
+    assert!(
+        told.contains("wait for a recovery") && told.contains(&recover),
+        "{told}"
+    );
 }
 
 #[tokio::test]
