@@ -48,6 +48,8 @@ use self::shell::{invocation, quoted};
 const STATUS_INTERVAL: Duration = Duration::from_millis(500);
 /// Time limit of a status request.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(400);
+/// The same during the start, when all members must respond in one round, even on a busy machine.
+const FIRST_STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time limit for the election of the first leader.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time after which members that have not stopped are killed. It is longer than their drain timeout.
@@ -498,7 +500,7 @@ impl Demo {
                     return Err(Failure::error(format!("{} {end}", member.name)));
                 }
             }
-            let statuses = self.ask().await;
+            let statuses = self.ask(FIRST_STATUS_TIMEOUT).await;
             let all_up = statuses.iter().all(Option::is_some);
             let led = statuses.iter().flatten().find(|s| s.role() == Role::Leader);
             if let (true, Some(leader)) = (all_up, led) {
@@ -509,10 +511,11 @@ impl Demo {
                 return Ok(());
             }
             if Instant::now() >= deadline {
-                let logs: Vec<String> = self.members.iter().map(|m| m.log.display().to_string()).collect();
+                // A temporary directory is deleted before the user can read the logs in it.
+                let lines: Vec<String> = self.members.iter().map(Member::last_words).collect();
                 return Err(Failure::error(format!(
-                    "no leader was elected within {START_TIMEOUT:?}; see the members' logs: {}",
-                    logs.join(", ")
+                    "no leader was elected within {START_TIMEOUT:?}; --data-dir keeps the members' logs, which end with:\n{}",
+                    lines.join("\n")
                 )));
             }
             sleep(Duration::from_millis(50)).await;
@@ -563,11 +566,11 @@ impl Demo {
 
     /// Requests the status of all members whose process runs and is not paused. `None` for the others, and for those that do not respond.
     /// It also notes which members are empty.
-    async fn ask(&mut self) -> Vec<Option<StatusResponse>> {
+    async fn ask(&mut self, timeout: Duration) -> Vec<Option<StatusResponse>> {
         let is_asked = |member: &Member| member.is_running() && !member.is_paused();
         let running = self.members.iter().filter(|member| is_asked(member));
         let endpoints = running.map(|member| member.client.clone()).collect();
-        let answers = status::ask(endpoints, &self.identity, STATUS_TIMEOUT)
+        let answers = status::ask(endpoints, &self.identity, timeout)
             .await
             .unwrap_or_default();
         let mut answers = answers.into_iter();
@@ -595,7 +598,7 @@ impl Demo {
             }
         }
         self.show_states();
-        let statuses = self.ask().await;
+        let statuses = self.ask(STATUS_TIMEOUT).await;
         let states: Vec<State> = self.members.iter().map(|member| self.state(member)).collect();
         let running = states.iter().filter(|state| **state == State::Running).count();
         let majority = 2 * running > self.members.len();

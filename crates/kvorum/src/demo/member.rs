@@ -27,7 +27,7 @@ pub struct Member {
     pub peer: String,
     pub peer_port: u16,
     /// File with the member's log, as text.
-    pub log: PathBuf,
+    log: PathBuf,
     /// File with the member's settings, which `kvorum recover` reads too.
     pub config: PathBuf,
     /// Whether its last response said that it has no data, and waits for a recovery.
@@ -153,6 +153,11 @@ impl Member {
         let status = self.process.as_mut()?.try_wait().ok()??;
         self.process = None;
         Some(describe(status, &self.log))
+    }
+
+    /// Its name, and the last line of its log.
+    pub fn last_words(&self) -> String {
+        format!("{}: {}", self.name, last_line(&self.log).unwrap_or_default())
     }
 
     /// Kills the process with SIGKILL. Returns false if it was not running.
