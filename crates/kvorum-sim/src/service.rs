@@ -26,6 +26,8 @@ const SAYS_SO_WITHIN: Micros = 7_000_000;
 pub(crate) struct Service {
     healthy_since: BTreeMap<(MemberId, u64), Micros>,
     links_since: Micros,
+    /// When the healthy members last were no quorum of the configuration of that moment. They may be one of a later configuration.
+    lacked_quorum_at: Micros,
     served_at: Micros,
     had_space_at: Micros,
 }
@@ -39,6 +41,10 @@ impl Service {
         self.healthy_since = healthy.map(since).collect();
         if env.net.bad_weather || env.net.is_divided() {
             self.links_since = env.now;
+        }
+        let is_healthy = |id| hosts.get(&id).is_some_and(Host::is_healthy);
+        if newest_configuration(hosts).is_some_and(|found| !found.has_quorum(is_healthy)) {
+            self.lacked_quorum_at = env.now;
         }
         if is_served(hosts) {
             self.served_at = env.now;
@@ -67,7 +73,8 @@ impl Service {
 
     /// Whether it is later than `at`, and a majority has been healthy for `patience`.
     fn could_serve(&self, now: Micros, hosts: &BTreeMap<HostId, Host>, at: Micros, patience: Micros) -> bool {
-        let could = |since: Micros| now > at.max(since.max(self.links_since) + patience);
+        let unhindered_since = self.links_since.max(self.lacked_quorum_at);
+        let could = |since: Micros| now > at.max(since.max(unhindered_since) + patience);
         let works = |id| {
             let mut healthy = self.healthy_since.iter();
             healthy.any(|(life, since)| life.0 == id && could(*since))

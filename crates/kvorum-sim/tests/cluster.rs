@@ -80,6 +80,14 @@ fn heal(kind: Kind, seeds: Range<u64>) -> Vec<Report> {
     reports
 }
 
+/// A joint configuration waits for a member that is down. That member returns, ends the change, and dies again between two
+/// looks. The others are a quorum only from then on, so the earlier wait is no failure.
+#[test]
+fn a_majority_counts_only_since_the_configuration_that_makes_it_one() {
+    const SEED: u64 = 202_701_032_611;
+    heal(Kind::Wide, SEED..SEED + 1);
+}
+
 #[test]
 fn b_first_busy_world_heals() {
     heal(Kind::Busy, FIRST_SEED..FIRST_SEED + 1);
