@@ -15,6 +15,9 @@ use crate::succession::protocol::{Position, Recovery, Role, Seat, Seats, Uuid};
 
 /// How long a member may take to read its files, or to set them aside.
 const FILES_TIMEOUT: Duration = Duration::from_secs(120);
+/// For so many election timeouts, members may report a leader that has lost its majority. It steps down after two, and its
+/// followers remember it for two more.
+const HEARSAY_ELECTION_TIMEOUTS: u32 = 5;
 
 #[derive(Default)]
 pub(super) struct Survey {
@@ -90,8 +93,10 @@ impl Survey {
                 .collect();
             // A stopped host makes no progress, so it is not waited for.
             let mut running = survey.reports.iter().skip(usize::from(host.is_stopped()));
+            let is_leader_in_doubt = survey.has_leader_of_minority()
+                && began.elapsed() < HEARSAY_ELECTION_TIMEOUTS * options.election_timeout;
             match running.find(|report| is_busy_with_files(report)) {
-                None if further.is_empty() => {
+                None if further.is_empty() && !is_leader_in_doubt => {
                     survey
                         .reports
                         .retain(|report| survey.seats.contains_key(&report.standing.name));
@@ -216,6 +221,14 @@ impl Survey {
 
     pub(super) fn has_leader(&self) -> bool {
         self.reports.iter().any(|report| report.standing.has_leader)
+    }
+
+    /// Either the other voters cannot be reached from here, or they have failed so recently that the rest have not noticed.
+    fn has_leader_of_minority(&self) -> bool {
+        let voters = self.seats.iter().filter(|(_, seat)| seat.role == Role::Voter);
+        let has_leader = |name: &str| self.report(name).is_some_and(|report| report.standing.has_leader);
+        let witnesses = voters.clone().filter(|(name, _)| has_leader(name));
+        self.has_leader() && 2 * witnesses.count() <= voters.count()
     }
 
     /// A successor that has gone back in time is still newer than the cluster that it replaces.

@@ -123,6 +123,14 @@ async fn unreadable_backup_is_named_and_a_mistaken_bootstrap_is_undone() {
 }
 
 #[tokio::test]
+async fn leader_that_was_lost_a_moment_ago_does_not_pass_for_a_working_cluster() {
+    let mut cluster = running(3, Formation::InitialCluster).await;
+    kill(&mut cluster.members[1..]).await;
+    let ran = Ran::of(recover(&cluster.members[0], "--yes")).await;
+    assert!(ran.stdout.contains("has no leader."), "{ran:?}");
+}
+
+#[tokio::test]
 async fn machine_without_a_cluster_names_where_to_run_the_command() {
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let workstation = Member::new("node-1", dir.path(), &[]);
