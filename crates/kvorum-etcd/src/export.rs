@@ -4,9 +4,11 @@
 //! the size of the file. Large values are then read a second time, one by one.
 
 use std::io::{self, Write};
+use std::panic::resume_unwind;
+use std::sync::mpsc::{SyncSender, sync_channel};
 
 use kvorum_model::EventKind;
-use kvorum_mvcc::exchange::{Contents, Extras};
+use kvorum_mvcc::exchange::{Contents, Extras, Version};
 use kvorum_proto::authpb::UserAddOptions;
 use kvorum_proto::etcdserverpb::AlarmMember;
 use kvorum_store::sorter::Sorter;
@@ -20,6 +22,8 @@ use crate::{Error, Progress};
 const SMALL_BYTES: usize = 512;
 /// A store whose sorted items take less needs no temporary file.
 const SORTER_BYTES: usize = if cfg!(test) { 2000 } else { 8 << 20 };
+/// The scan hands over so many bytes of versions at a time.
+const BATCH_BYTES: usize = if cfg!(test) { 2000 } else { 1 << 20 };
 
 // The first byte of an item in the sorter says what follows.
 /// The record of a deletion.
@@ -50,27 +54,22 @@ impl Export {
     }
 
     fn scan(contents: Box<dyn Contents>, progress: Progress<'_>) -> Result<Export, Error> {
+        // Encoding and sorting take almost as long as the scan, so they get a thread of their own.
         let mut sorter = Sorter::new(contents.scratch_dir(), SORTER_BYTES);
-        let mut read = 0;
-        for version in contents.versions() {
-            let version = version?;
-            let (place, record) = (Place::of(&version), schema::record(version.kind, version.kv));
-            let bytes = record.encoded_len();
-            sorter.push((place.revision, place.sub), |item| {
-                if place.is_deletion || bytes <= SMALL_BYTES {
-                    item.push(if place.is_deletion { DELETION } else { SMALL_PUT });
-                    record.encode(item).expect("a vector has room");
-                } else {
-                    item.push(LARGE_PUT);
-                    item.extend_from_slice(&bytes.to_le_bytes());
-                    item.extend_from_slice(&record.key);
-                }
-            })?;
-            read += bytes as u64;
-            if !progress(read, 0) {
-                return Err(Error::Cancelled);
-            }
-        }
+        std::thread::scope(|scope| {
+            let (batches, received) = sync_channel::<Vec<Version>>(1);
+            let sort = || {
+                received
+                    .into_iter()
+                    .flatten()
+                    .try_for_each(|version| sort(version, &mut sorter))
+            };
+            let sorting = std::thread::Builder::new().name("export-sort".into());
+            let sorting = sorting.spawn_scoped(scope, sort)?;
+            let scanned = send_versions(&*contents, batches, progress);
+            sorting.join().unwrap_or_else(|panic| resume_unwind(panic))?;
+            scanned
+        })?;
         let mut export = Export {
             extras: contents.extras()?,
             contents,
@@ -130,6 +129,47 @@ impl Export {
             Ok(writer.put(&place.encode(), &record)?)
         })
     }
+}
+
+/// Ends early if the receiver has failed, which reports its own error.
+fn send_versions(
+    contents: &dyn Contents,
+    batches: SyncSender<Vec<Version>>,
+    progress: Progress<'_>,
+) -> Result<(), Error> {
+    let mut versions = contents.versions();
+    let mut read = 0;
+    loop {
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        while bytes + size_of_val(&batch[..]) < BATCH_BYTES
+            && let Some(version) = versions.next().transpose()?
+        {
+            bytes += version.kv.key.len() + version.kv.value.len();
+            batch.push(version);
+        }
+        if batch.is_empty() || batches.send(batch).is_err() {
+            return Ok(());
+        }
+        read += bytes as u64;
+        if !progress(read, 0) {
+            return Err(Error::Cancelled);
+        }
+    }
+}
+
+fn sort(version: Version, sorter: &mut Sorter) -> io::Result<()> {
+    let (place, record) = (Place::of(&version), schema::record(version.kind, version.kv));
+    let bytes = record.encoded_len();
+    sorter.push((place.revision, place.sub), |item| {
+        if place.is_deletion || bytes <= SMALL_BYTES {
+            item.push(if place.is_deletion { DELETION } else { SMALL_PUT });
+            record.encode(item).expect("a vector has room");
+        } else {
+            item.push(LARGE_PUT);
+            item.extend_from_slice(&bytes.to_le_bytes());
+            item.extend_from_slice(&record.key);
+        }
+    })
 }
 
 type Records = Vec<(Vec<u8>, Vec<u8>)>;

@@ -6,11 +6,13 @@
 //! second sends the bytes. Only a few messages are in memory at a time, even if the client reads slowly.
 
 use std::io::{self, Write};
+use std::panic::resume_unwind;
 use std::sync::Arc;
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Duration;
 
 use aws_lc_rs::digest;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use kvorum_api::activity::client_address;
 use kvorum_api::replica::local::{LocalState, SnapshotFrames};
 use kvorum_etcd::{Error, Export};
@@ -25,11 +27,13 @@ use tonic::metadata::MetadataMap;
 
 /// Maximum size of the data in one message, in bytes. The same as in etcd.
 const BLOB_BYTES: usize = 32 * 1024;
+/// So many bytes are passed from one thread to the other at a time.
+const PIECE_BYTES: usize = 8 * BLOB_BYTES;
 /// The snapshot data is padded with zeros to a multiple of this many bytes, as etcdctl requires. The hash follows the
 /// padding.
 const SECTOR_BYTES: u64 = 512;
 /// Buffer size of the stream, in messages.
-const MESSAGES_AHEAD: usize = 64;
+const MESSAGES_AHEAD: usize = 32;
 /// A download ends if its client takes no message for so long, because it may hold a large temporary file.
 const STALL_MAX: Duration = Duration::from_secs(600);
 
@@ -70,15 +74,13 @@ pub(crate) fn stream(
     let contents = is_etcds.then(|| state.contents()).flatten();
     let source = contents.map_or_else(|| Source::Own(state.snapshot()), Source::Etcd);
     let (messages, receiver) = mpsc::channel(MESSAGES_AHEAD);
-    let mut blobs = Blobs {
+    let blobs = Blobs {
         messages,
         version,
-        remaining: 0,
-        waiting: BytesMut::new(),
-        hash: digest::Context::new(&digest::SHA256),
+        runtime: Handle::current(),
     };
     tokio::task::spawn_blocking(move || {
-        if let Err(error) = feed(source, &mut blobs) {
+        if let Err(error) = feed(source, &blobs) {
             let status = Status::unavailable(format!("kvorum: the snapshot was interrupted: {error}; retry"));
             // Ignores a failed send: the client has disconnected.
             let _ = blobs.messages.blocking_send(Err(status));
@@ -87,51 +89,79 @@ pub(crate) fn stream(
     Ok(ReceiverStream::new(receiver))
 }
 
-fn feed(source: Source, blobs: &mut Blobs) -> Result<(), Error> {
+fn feed(source: Source, blobs: &Blobs) -> Result<(), Error> {
     match source {
         Source::Etcd(contents) => {
             let export = Export::plan(contents, &mut |_, _| !blobs.messages.is_closed())?;
-            blobs.remaining = export.bytes();
-            export.write(blobs)?;
+            blobs.send_written(export.bytes(), |out| export.write(out))
         }
         Source::Own(mut frames) => {
             let bytes = frames.measure(&|| !blobs.messages.is_closed())?;
-            blobs.remaining = bytes.ok_or(Error::Cancelled)?.next_multiple_of(SECTOR_BYTES);
-            while let Some(frame) = frames.next_frame()? {
-                blobs.write_all(&frame)?;
-            }
+            blobs.send_written(bytes.ok_or(Error::Cancelled)?, |out| {
+                while let Some(frame) = frames.next_frame()? {
+                    out.write_all(&frame)?;
+                }
+                Ok(())
+            })
         }
     }
-    Ok(blobs.finish()?)
 }
 
 /// Cuts the bytes of a snapshot into messages.
 struct Blobs {
     messages: mpsc::Sender<Result<pb::SnapshotResponse, Status>>,
     version: String,
-    /// The bytes that are not sent yet, with the padding and without the hash.
-    remaining: u64,
-    waiting: BytesMut,
-    /// AWS-LC also has fast code for processors without SHA instructions, which `sha2` lacks.
-    hash: digest::Context,
+    runtime: Handle,
 }
 
 impl Blobs {
-    /// Sends the padding and the hash.
-    fn finish(&mut self) -> io::Result<()> {
-        self.write_all(&vec![0; self.remaining as usize - self.waiting.len()])?;
-        self.flush()?;
-        self.send(Bytes::copy_from_slice(self.hash.clone().finish().as_ref()))
+    /// Sends the `bytes` bytes that `write` makes, the padding and the hash. The hash may take longer than `write`, so another
+    /// thread computes it.
+    fn send_written(
+        &self,
+        bytes: u64,
+        write: impl FnOnce(&mut dyn Write) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let padded_bytes = bytes.next_multiple_of(SECTOR_BYTES);
+        let (sender, received) = sync_channel(1);
+        let hash = std::thread::scope(|scope| {
+            let sending = std::thread::Builder::new().name("snapshot-hash".into());
+            let sending = sending.spawn_scoped(scope, || self.send_pieces(received, padded_bytes))?;
+            let mut pieces = Pieces {
+                sender,
+                waiting: Vec::new(),
+            };
+            let written = write(&mut pieces).and_then(|()| Ok(pieces.finish(padded_bytes - bytes)?));
+            // The sender's error comes first, because it also makes `write` fail.
+            let hash = sending.join().unwrap_or_else(|panic| resume_unwind(panic))?;
+            written.map(|()| hash)
+        })?;
+        Ok(self.send(Bytes::copy_from_slice(hash.as_ref()), 0)?)
     }
 
-    fn send(&self, blob: Bytes) -> io::Result<()> {
+    /// Returns the hash of all pieces. AWS-LC also has fast code for processors without SHA instructions, which `sha2` lacks.
+    fn send_pieces(&self, pieces: Receiver<Bytes>, mut remaining_bytes: u64) -> io::Result<digest::Digest> {
+        let mut hash = digest::Context::new(&digest::SHA256);
+        for piece in pieces {
+            for blob in piece.chunks(BLOB_BYTES) {
+                remaining_bytes -= blob.len() as u64;
+                self.send(piece.slice_ref(blob), remaining_bytes)?;
+            }
+            hash.update(&piece);
+        }
+        Ok(hash.finish())
+    }
+
+    fn send(&self, blob: Bytes, remaining_bytes: u64) -> io::Result<()> {
         let message = pb::SnapshotResponse {
             header: None,
-            remaining_bytes: self.remaining,
+            remaining_bytes,
             blob,
             version: self.version.clone(),
         };
-        let sent = Handle::current().block_on(self.messages.send_timeout(Ok(message), STALL_MAX));
+        let sent = self
+            .runtime
+            .block_on(self.messages.send_timeout(Ok(message), STALL_MAX));
         sent.map_err(|error| match error {
             SendTimeoutError::Timeout(_) => {
                 io::Error::other(format!("the client has read nothing for {STALL_MAX:?}"))
@@ -141,24 +171,34 @@ impl Blobs {
     }
 }
 
-impl Write for Blobs {
+/// Collects small writes for the thread that sends them.
+struct Pieces {
+    sender: SyncSender<Bytes>,
+    waiting: Vec<u8>,
+}
+
+impl Pieces {
+    fn finish(mut self, padding_bytes: u64) -> io::Result<()> {
+        self.write_all(&vec![0; padding_bytes as usize])?;
+        self.flush()
+    }
+}
+
+impl Write for Pieces {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let room = BLOB_BYTES - self.waiting.len();
-        self.waiting.reserve(room);
+        let room = PIECE_BYTES - self.waiting.len();
+        self.waiting.reserve_exact(room);
         self.waiting.extend_from_slice(&bytes[..bytes.len().min(room)]);
-        if self.waiting.len() == BLOB_BYTES {
+        if self.waiting.len() == PIECE_BYTES {
             self.flush()?;
         }
         Ok(bytes.len().min(room))
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        let blob = self.waiting.split().freeze();
-        self.hash.update(&blob);
-        self.remaining -= blob.len() as u64;
-        match blob.is_empty() {
-            true => Ok(()),
-            false => self.send(blob),
-        }
+        let piece = std::mem::take(&mut self.waiting).into();
+        self.sender
+            .send(piece)
+            .map_err(|_| io::ErrorKind::BrokenPipe.into())
     }
 }
