@@ -3,6 +3,7 @@
 
 use std::ops::{Bound, RangeInclusive};
 
+use bytes::Bytes;
 use kvorum_model::{Event, EventKind, KeyValue, Revision};
 use kvorum_store::{LazyValue, Store, StoreError, View};
 
@@ -38,10 +39,10 @@ pub enum Wanted {
 }
 
 /// A version, and its stored record if the value is only a beginning.
-type RequestedRecord = (KeyValue, Option<UnreadRecord>);
+pub(super) type RequestedRecord = (KeyValue, Option<UnreadRecord>);
 
 /// A stored record that ends with a value of `value_bytes`.
-struct UnreadRecord {
+pub(super) struct UnreadRecord {
     record: LazyValue,
     value_bytes: usize,
 }
@@ -54,7 +55,11 @@ pub(crate) struct RequestedEvent {
 }
 
 impl RequestedEvent {
-    fn new(kind: EventKind, (kv, unread): RequestedRecord, previous: Option<RequestedRecord>) -> Self {
+    pub(super) fn new(
+        kind: EventKind,
+        (kv, unread): RequestedRecord,
+        previous: Option<RequestedRecord>,
+    ) -> Self {
         let (prev_kv, unread_previous) = previous.unzip();
         RequestedEvent {
             beginning: Event { kind, kv, prev_kv },
@@ -280,18 +285,21 @@ fn request_change(
     previous: Option<RequestedRecord>,
 ) -> Result<RequestedEvent, StoreError> {
     let record = match change.kind {
-        EventKind::Delete => {
-            let deletion = KeyValue {
-                key: change.key,
-                mod_revision: change.main,
-                ..KeyValue::default()
-            };
-            (detached(&deletion), None)
-        }
+        EventKind::Delete => deletion(change.key, change.main),
         EventKind::Put => request_version(view, &change.key, change.main)?
             .ok_or_else(|| corrupt("a put in the history has no record"))?,
     };
     Ok(RequestedEvent::new(change.kind, record, previous))
+}
+
+/// What the event of a deletion has in place of a record.
+pub(super) fn deletion(key: Bytes, mod_revision: Revision) -> RequestedRecord {
+    let kv = KeyValue {
+        key,
+        mod_revision,
+        ..KeyValue::default()
+    };
+    (detached(&kv), None)
 }
 
 fn request_version(
@@ -300,11 +308,14 @@ fn request_version(
     main: Revision,
 ) -> Result<Option<RequestedRecord>, StoreError> {
     let stored = data_key(key, main);
-    let Some(record) = view.request(&stored)? else {
-        return Ok(None);
-    };
+    view.request(&stored)?
+        .map_or(Ok(None), |record| requested(&stored, record))
+}
+
+/// Returns `None` if the version is a deletion.
+pub(super) fn requested(stored: &Bytes, record: LazyValue) -> Result<Option<RequestedRecord>, StoreError> {
     Ok(
-        read_head(&stored, &record)?.map(|(kv, value_bytes)| match record.unread_bytes() {
+        read_head(stored, &record)?.map(|(kv, value_bytes)| match record.unread_bytes() {
             // It shares a block of the store with others. An event may wait in a stream for long, and must not keep that.
             0 if kv.value.len() < BLOCK_BYTES => (detached(&kv), None),
             0 => (kv, None),

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use kvorum_model::{KeyRange, KeyValue, Revision};
 use kvorum_store::{LazyIter, Store, StoreError, View, work};
 
-use super::{Found, ReadView, Visit, scan_at};
+use super::{Found, ReadView, Visit, point_at, scan_at};
 use crate::cache::{Head, hash_of};
 use crate::keys::{Metadata, Packed};
 use crate::layout::{DATA, corrupt, data_key, only, push_data_prefix, read_record, split_data_key};
@@ -117,7 +117,11 @@ impl<S: Store> ReadView<S> {
                 let record = self.store_view().request(&key)?;
                 record.map(|record| Found::Stored { key, record })
             } else if walk.steps > (walked_keys + 4) * STEPS_AVERAGE_MAX {
-                self.look_up(key, at)?.map(Found::Known)
+                match indexed {
+                    Some(_) => self.look_up(key, at)?,
+                    None => self.replaced_record(key, at)?,
+                }
+                .map(Found::Known)
             } else {
                 walked_keys += 1;
                 let kv = walk.to(key)?;
@@ -134,6 +138,12 @@ impl<S: Store> ReadView<S> {
             }
         }
         Ok(ControlFlow::Continue(()))
+    }
+
+    /// The record of a key that has changed since `at`. Neither the cache nor the index has it.
+    fn replaced_record(&self, key: &[u8], at: Revision) -> Result<Option<KeyValue>, StoreError> {
+        let found = point_at(self.store_view(), key, at)?;
+        found.map_or(Ok(None), |(stored, record)| read_record(&stored, &record))
     }
 }
 

@@ -1,6 +1,7 @@
 //! Reading the keyspace: views of published revisions, and what they answer.
 
 mod answer;
+mod by_key;
 mod count;
 mod hash;
 mod history;

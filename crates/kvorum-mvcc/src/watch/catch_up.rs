@@ -1,4 +1,5 @@
 //! Reads for lagging cohorts: from the ring of recent events if it has what they need, else from history.
+//! A watcher of a few keys takes a shortcut ([`super::by_key`]).
 
 use std::collections::BTreeSet;
 
@@ -14,14 +15,15 @@ use crate::read::{ReadError, ReadView, Reader, Wanted};
 const SEEK_CHANGES: usize = 16;
 
 /// One cohort's turn to read.
-struct Turn {
-    reading: Reading,
-    position: Revision,
+pub(super) struct Turn {
+    pub reading: Reading,
+    pub position: Revision,
+    pub budget: CatchUpBudget,
     remaining: CatchUpBudget,
 }
 
 impl Turn {
-    fn spend(&mut self, changes: usize, bytes: usize) {
+    pub fn spend(&mut self, changes: usize, bytes: usize) {
         self.remaining.changes = self.remaining.changes.saturating_sub(changes);
         self.remaining.bytes = self.remaining.bytes.saturating_sub(bytes);
     }
@@ -61,10 +63,12 @@ impl Hub {
             let mut turn = Turn {
                 reading,
                 position,
+                budget,
                 remaining: budget,
             };
             self.take_turn(&mut turn, &view)?;
-            self.schedules[lane].end_turn(turn.position);
+            // If only single watchers have moved, newcomers at this position must not hold up the sweep.
+            self.schedules[lane].end_turn(turn.position.max(position + 1));
             self.answer_released();
         }
         Ok(self.can_catch_up())
@@ -75,7 +79,7 @@ impl Hub {
         self.lanes.iter().any(|lane| lane.lagging_watchers() > 0)
     }
 
-    /// Advances a cohort by at least one revision, or cancels it if its history is gone.
+    /// Advances a cohort or some of its watchers, or cancels it if its history is gone.
     fn take_turn<S: Store>(&mut self, turn: &mut Turn, view: &ReadView<S>) -> Result<(), ReadError> {
         let lane = turn.reading.lane();
         self.round += 1;
@@ -84,7 +88,9 @@ impl Hub {
             if turn.position >= self.ring.first() && !lacks_previous {
                 self.read_ring(turn, view.compacted());
             } else if turn.position >= view.compacted() {
-                self.read_history(turn, view)?;
+                if !self.read_by_key(turn, view)? {
+                    self.read_history(turn, view)?;
+                }
             } else {
                 for id in self.lanes[lane].members(turn.position) {
                     self.cancel_compacted(id, view.compacted());

@@ -106,6 +106,12 @@ impl Lane {
         cohort.map_or_else(Vec::new, |cohort| cohort.members.iter().copied().collect())
     }
 
+    /// The first watcher of the cohort at `position`, and the number of its watchers.
+    pub fn first_and_size(&self, position: Revision) -> (WatcherId, usize) {
+        let cohort = &self.cohorts[&position];
+        (cohort.first_member(), cohort.members.len())
+    }
+
     pub fn position_of(&self, id: WatcherId) -> Option<Revision> {
         self.cohort_of.get(&id).map(|cohort| self.positions[cohort])
     }

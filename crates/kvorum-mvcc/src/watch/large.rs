@@ -90,7 +90,7 @@ impl Hub {
                 .streams
                 .get_mut(&id.stream)
                 .expect("a known watcher's stream is there");
-            if !stream.admits_large(id.watch, self.options.stream_bytes_max) {
+            if !stream.admits(id.watch, self.options.stream_bytes_max) {
                 left_behind.insert(id);
                 continue;
             }

@@ -6,7 +6,7 @@
 //!
 //! A watcher is *synced* while it has been given all up to the hub's revision; then it is served as revisions are
 //! published. Where its stream has too much waiting, or it starts in the past, it is not: [`Hub::catch_up`] reads
-//! for it from the ring of recent events, else from history. Only a compaction cancels a watcher.
+//! for it from the ring of recent events, else from history or the versions of its keys. Only a compaction cancels a watcher.
 //!
 //! No operation visits watchers or streams that it does not concern. Watchers at the same revision advance together
 //! (`lane`), an interval tree finds those of a key (`index`), and lagging watchers read in turns (`schedule`). A watcher
@@ -18,6 +18,7 @@
 //! Faults survived: a stream that is not read costs its limit and two revisions at most, and slows nobody.
 //! [`Hub::limit_queues`] bounds all streams together.
 
+mod by_key;
 mod catch_up;
 mod index;
 mod lane;
@@ -42,7 +43,7 @@ pub use self::previous::Previous;
 use self::ring::Ring;
 use self::schedule::Schedule;
 use self::stream::{Delivery, Room, Stream, Watcher};
-use crate::events::{RevisionEvents, event_bytes};
+use crate::events::RevisionEvents;
 
 const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
 const DUPLICATE_ID: &str = "mvcc: duplicate watch ID provided on the WatchStream";
@@ -186,6 +187,8 @@ pub struct Hub {
     round: u64,
     /// See [`Hub::leave_large_revisions`].
     revision_bytes_max: usize,
+    /// The [`Watcher::key_span`] of new watchers. Tests of the scan set it to 0.
+    key_span: Revision,
 }
 
 impl Hub {
@@ -213,6 +216,7 @@ impl Hub {
             ready: BTreeSet::new(),
             round: 0,
             revision_bytes_max: usize::MAX,
+            key_span: by_key::SPAN_MAX,
         }
     }
 
@@ -380,7 +384,7 @@ impl Hub {
         }
         self.with_previous += usize::from(request.prev_kv);
 
-        let watcher = Watcher::new(request, stream.reads_large, self.round);
+        let watcher = Watcher::new(request, stream.reads_large, self.key_span, self.round);
         self.lanes[watcher.reading.lane()].join(watcher_id, &watcher.interest, start);
         stream.watchers.insert(watch, watcher);
     }
@@ -580,12 +584,7 @@ impl Hub {
         let Some(index) = self.lanes[reading.lane()].index(revision) else {
             return;
         };
-        let delivery = Delivery {
-            header,
-            round: self.round,
-            revision_bytes: events.iter().map(event_bytes).sum(),
-            events: events.len(),
-        };
+        let delivery = Delivery::of(events, header, self.round);
         let bytes_max = self.options.stream_bytes_max;
 
         for event in events {
@@ -609,25 +608,30 @@ impl Hub {
 
     /// Moves the cohort at `revision` to the next revision, without the watchers in `left_behind`.
     fn advance(&mut self, reading: Reading, revision: Revision, left_behind: BTreeSet<WatcherId>) {
-        let lane = &mut self.lanes[reading.lane()];
-        lane.advance(revision, revision + 1);
-
+        self.lanes[reading.lane()].advance(revision, revision + 1);
         for id in left_behind {
-            let stream = self
-                .streams
-                .get_mut(&id.stream)
-                .expect("a known watcher's stream is there");
-            let interest = &stream.watchers[&id.watch].interest;
-            lane.leave(id, interest);
-            if stream.has_room(self.options.stream_bytes_max) {
-                lane.join(id, interest, revision);
-                continue;
-            }
-            stream.parked.insert(id.watch, revision);
-            self.parked_watchers += 1;
-            if !stream.is_behind {
-                self.parked_readers.insert(id.stream);
-            }
+            self.move_alone(id, revision, true);
+        }
+    }
+
+    /// Moves a watcher out of its cohort to `position`. If it `needs_room` to go on, and its stream has none, it is parked there.
+    fn move_alone(&mut self, id: WatcherId, position: Revision, needs_room: bool) {
+        let stream = self
+            .streams
+            .get_mut(&id.stream)
+            .expect("a known watcher's stream is there");
+        let Watcher {
+            interest, reading, ..
+        } = &stream.watchers[&id.watch];
+        let lane = &mut self.lanes[reading.lane()];
+        lane.leave(id, interest);
+        if !needs_room || stream.has_room(self.options.stream_bytes_max) {
+            return lane.join(id, interest, position);
+        }
+        stream.parked.insert(id.watch, position);
+        self.parked_watchers += 1;
+        if !stream.is_behind {
+            self.parked_readers.insert(id.stream);
         }
     }
 

@@ -36,6 +36,8 @@ pub(super) struct Room {
 pub(super) struct Watcher {
     pub interest: Interest,
     pub reading: Reading,
+    /// The number of revisions that it tries to [read by key](super::by_key) at a time.
+    pub key_span: Revision,
     fragment: bool,
     /// No event was queued since the last tick.
     is_quiet: bool,
@@ -46,7 +48,7 @@ pub(super) struct Watcher {
 }
 
 impl Watcher {
-    pub fn new(request: WatchRequest, leaves_large: bool, round: u64) -> Self {
+    pub fn new(request: WatchRequest, leaves_large: bool, key_span: Revision, round: u64) -> Self {
         Watcher {
             interest: Interest {
                 range: request.range,
@@ -57,6 +59,7 @@ impl Watcher {
                 with_previous: request.prev_kv,
                 leaves_large,
             },
+            key_span,
             fragment: request.fragment,
             is_quiet: true,
             given: 0,
@@ -93,6 +96,18 @@ pub(super) struct Delivery {
     pub revision_bytes: usize,
     /// The number of events of the revision.
     pub events: usize,
+}
+
+impl Delivery {
+    /// `events` are those of one revision.
+    pub fn of(events: &[Event], header: Revision, round: u64) -> Delivery {
+        Delivery {
+            header,
+            round,
+            revision_bytes: events.iter().map(event_bytes).sum(),
+            events: events.len(),
+        }
+    }
 }
 
 /// Invariants: `bytes` is the weight of `queue`. Watchers are parked only while the stream has no room.
@@ -290,8 +305,8 @@ impl Stream {
         true
     }
 
-    /// Whether the message that stands for a large revision finds room.
-    pub fn admits_large(&self, watch: i64, bytes_max: usize) -> bool {
+    /// Whether the next message of a watcher may find room.
+    pub fn admits(&self, watch: i64, bytes_max: usize) -> bool {
         self.has_room(bytes_max) || self.first_in_line == Some(watch)
     }
 

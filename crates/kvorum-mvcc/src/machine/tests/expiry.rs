@@ -1,7 +1,7 @@
 //! A machine whose store drops history by itself, beside one that deletes it record by record. Nobody can tell them apart.
 
 use bytes::Bytes;
-use kvorum_model::{Command, CommandLimits, Setting};
+use kvorum_model::{Command, CommandLimits, Revision, Setting};
 use kvorum_store::{LsmStore, MemStore, Store, View, lsm};
 use kvorum_testkit::Random;
 
@@ -9,7 +9,7 @@ use super::{entry, open, put, random};
 use crate::features::HISTORY_EXPIRES;
 use crate::layout::data_key;
 use crate::machine::{Options, StateMachine};
-use crate::read::Wanted;
+use crate::read::{ReadView, Wanted};
 
 fn tiny_files() -> lsm::Options {
     lsm::Options {
@@ -51,6 +51,31 @@ fn compare(disk: &StateMachine<LsmStore>, memory: &StateMachine<MemStore>, rando
         disk.history(oldest, 500, usize::MAX, wanted),
         memory.history(oldest, 500, usize::MAX, wanted)
     );
+    for first in [oldest + 1, revision + 1] {
+        for _ in 0..4 {
+            compare_events_by_key(&disk, first, random);
+            compare_events_by_key(&memory, first, random);
+        }
+    }
+}
+
+/// The versions of a range tell the same events as the history.
+fn compare_events_by_key<S: Store>(view: &ReadView<S>, first: Revision, random: &mut Random) {
+    let revisions = first..=view.revision().min(first + random.below(200) as Revision);
+    let range = random::range(random);
+    if revisions.is_empty() || range.key.is_empty() {
+        return;
+    }
+    let wanted = |key: &[u8], _| match range.contains(key) {
+        true => Wanted::WithPrevious,
+        false => Wanted::No,
+    };
+    let by_key = view.events_by_key(&range, revisions.clone(), (u64::MAX, usize::MAX), wanted);
+    let in_history = |key: &[u8], kind, _| wanted(key, kind);
+    let (history, _) = view
+        .history_until_large(revisions, (usize::MAX, usize::MAX), usize::MAX, in_history)
+        .unwrap();
+    assert_eq!(by_key, Ok(Some(history.events)), "{range:?} from {first}");
 }
 
 #[test]

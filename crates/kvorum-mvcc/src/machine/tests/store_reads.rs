@@ -245,6 +245,30 @@ fn watchers_wait_once_for_the_values_of_many_events() {
     }
 }
 
+#[test]
+fn watcher_of_one_key_waits_once_for_its_values() {
+    let mut machine = filled(true);
+    let start_revision = machine.revision() + 1;
+    let puts = (machine.applied().1 + 1..).zip(0..500);
+    let puts = puts.map(|(index, n)| entry(index, put(&(n % 10).to_string(), &format!("{n:01000}"))));
+    machine.apply(&puts.collect::<Vec<_>>()).unwrap();
+    let mut hub = Hub::new(machine.revision(), HubOptions::default());
+    let request = WatchRequest {
+        range: KeyRange::point("3"),
+        start_revision,
+        ..WatchRequest::default()
+    };
+    let (stream, disk) = (hub.open(), machine.store().2.clone());
+    hub.create(stream, request);
+    disk.waits.store(0, Relaxed);
+    let budget = CatchUpBudget {
+        changes: 100,
+        ..CatchUpBudget::default()
+    };
+    assert_eq!(hub.catch_up(&machine.reader(), budget), Ok(false));
+    assert_eq!((hub.pending_events(), disk.waits.load(Relaxed)), (50, 1));
+}
+
 /// A machine in which the keys `0` to `99` have values of 2,000 bytes. Returns a request for all of them at an older revision.
 fn with_long_values(has_index: bool) -> (Machine, RangeRequest) {
     let mut machine = filled(has_index);

@@ -9,7 +9,7 @@ const BUDGET: CatchUpBudget = CatchUpBudget {
 /// The calls that one pass over the history takes.
 const PASS: usize = 20;
 
-/// A history that is not in the ring, and ends with the only change of the key `quiet`.
+/// A history that is not in the ring, and ends with the only change of the key `quiet`. All watchers scan it.
 fn long_history() -> World {
     let mut world = World::new(HubOptions {
         ring_bytes: 0,
@@ -18,6 +18,7 @@ fn long_history() -> World {
     });
     world.puts("busy", PASS * BUDGET.changes - 1);
     world.puts("quiet", 1);
+    world.hub.key_span = 0;
     world
 }
 
@@ -74,6 +75,36 @@ fn watchers_from_different_revisions_share_a_pass() {
     }
     assert_eq!(world.hub.watchers(), (100, 0));
     assert_eq!(world.hub.pending_events(), 100);
+}
+
+#[test]
+fn watcher_of_a_quiet_key_needs_no_pass() {
+    let mut world = long_history();
+    world.hub.key_span = by_key::SPAN_MAX;
+    let stream = world.open_with(from("quiet", 2));
+    world.turn();
+    assert_eq!(revisions(&world.hub.take(stream)), [world.hub.revision()]);
+    assert_eq!(world.hub.watchers(), (1, 0));
+}
+
+/// The oldest stream and the nearest cohort never finish, so only the sweep serves the watcher between them.
+#[test]
+fn newcomers_that_read_by_key_do_not_hold_up_the_sweep() {
+    let mut world = long_history();
+    let last = world.hub.revision();
+    let newcomers = world.hub.open();
+    let between = world.open_with(from("quiet", last / 2));
+    for _ in 0..2 * PASS {
+        world.hub.create(newcomers, from("absent", last));
+        world.hub.key_span = by_key::SPAN_MAX;
+        for _ in 0..BUDGET.changes {
+            world.hub.create(newcomers, from("absent", 2));
+        }
+        world.hub.key_span = 0;
+        world.hub.take(newcomers);
+        world.turn();
+    }
+    assert_eq!(revisions(&world.hub.take(between)), [last]);
 }
 
 #[test]

@@ -40,6 +40,9 @@ impl Watchers {
             fragment_bytes_max: 300,
         };
         let mut world = World::new(options);
+        if seed % 3 == 0 {
+            world.hub.key_span = 0;
+        }
         let streams = (0..4).map(|_| world.hub.open()).collect();
         Watchers {
             rng: Random::new(seed),
@@ -189,8 +192,8 @@ impl Watchers {
             14..=15 => {
                 let reader = self.world.machine.reader();
                 let budget = CatchUpBudget {
-                    changes: self.rng.below(9) as usize,
-                    bytes: self.rng.below(500) as usize,
+                    changes: self.rng.below(9).pow(2) as usize,
+                    bytes: self.rng.below(50).pow(2) as usize,
                 };
                 self.world.hub.catch_up(&reader, budget).unwrap();
             }
