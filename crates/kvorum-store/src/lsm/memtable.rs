@@ -19,6 +19,7 @@ use lsm_tree::{InternalValue, SeqNo};
 
 use self::entries::{Entries, KeyId};
 pub(super) use self::range::MemRange;
+use crate::history::split_version;
 use crate::key_map::KeyMap;
 
 /// Number of entries that are written or read with one acquisition of the lock, at most.
@@ -30,6 +31,8 @@ pub(super) struct Memtable {
     order: RwLock<KeyMap<KeyId>>,
     entries: RwLock<Entries>,
     bytes: AtomicU64,
+    /// The oldest revision of a version that was written or deleted here. Its bits are flipped, so that 0 stands for none.
+    oldest_flipped: AtomicU64,
 }
 
 impl Memtable {
@@ -54,6 +57,11 @@ impl Memtable {
         self.bytes.load(Ordering::Relaxed)
     }
 
+    /// Whether a read at this revision may need one of its [versions](crate::history).
+    pub(super) fn matters_at(&self, revision: u64) -> bool {
+        !self.oldest_flipped.load(Ordering::Relaxed) <= revision
+    }
+
     /// The number of distinct keys.
     pub(super) fn len(&self) -> usize {
         self.read().len()
@@ -61,6 +69,10 @@ impl Memtable {
 
     /// Adds the writes of a batch. Of two writes of one key, the later one counts.
     pub(super) fn write(&self, writes: &[(Bytes, Option<Bytes>)], number: SeqNo) {
+        let versions = writes.iter().filter_map(|(key, _)| split_version(key));
+        if let Some(oldest) = versions.map(|(_, revision)| revision).min() {
+            self.oldest_flipped.fetch_max(!oldest, Ordering::Relaxed);
+        }
         for portion in writes.chunks(PORTION_MAX) {
             let mut entries = self.entries.write().unwrap_or_else(PoisonError::into_inner);
             let bytes = entries.write(portion, number);
@@ -126,6 +138,18 @@ mod tests {
             )
         };
         (0..count).map(write).collect()
+    }
+
+    #[test]
+    fn a_read_needs_it_from_the_oldest_version_that_it_has_written_or_deleted() {
+        let version = |revision: u64| Bytes::from([b"dkey", &(!revision).to_be_bytes()[..]].concat());
+        let memtable = Memtable::default();
+        memtable.write(&[("other".into(), Some("value".into()))], 1);
+        assert!(!memtable.matters_at(u64::MAX - 1) && memtable.matters_at(u64::MAX));
+        for (number, revision, value) in [(2, 7, Some(Bytes::new())), (3, 4, None)] {
+            memtable.write(&[(version(9), None), (version(revision), value)], number);
+            assert!(!memtable.matters_at(revision - 1) && memtable.matters_at(revision));
+        }
     }
 
     /// Zeros, and keys that end within the common part of others, are what the sort could confuse.

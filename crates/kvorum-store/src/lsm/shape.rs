@@ -160,7 +160,7 @@ impl Shape {
         reading("opening a range", || {
             let mut sources = self.tables.sources(keys, revisions);
             sources.extend(
-                self.in_memory(keys, number)
+                self.in_memory(keys, number, *revisions.end())
                     .map(|range| Box::new(range) as BoxedIterator<'_>),
             );
             Ok(Box::new(MvccStream::new(Merger::new(sources))) as Entries)
@@ -175,7 +175,7 @@ impl Shape {
         at: u64,
     ) -> Result<Option<InternalValue>, Fault> {
         let mut found = reading("searching a version", || {
-            let in_memory = Merger::new(self.in_memory(keys, number).collect()).next();
+            let in_memory = Merger::new(self.in_memory(keys, number, at).collect()).next();
             self.tables.first_version(keys, at, in_memory.transpose()?)
         })?;
         if let Some(entry) = &mut found
@@ -187,8 +187,12 @@ impl Shape {
         Ok(found)
     }
 
-    fn in_memory(&self, keys: &Interval, number: SeqNo) -> impl Iterator<Item = MemRange> {
-        let memtables = self.memtables.iter();
+    /// A read at an old revision skips the memtables, and so need not sort their keys.
+    fn in_memory(&self, keys: &Interval, number: SeqNo, at: u64) -> impl Iterator<Item = MemRange> {
+        let memtables = self
+            .memtables
+            .iter()
+            .filter(move |memtable| memtable.matters_at(at));
         memtables.map(move |memtable| MemRange::new(memtable.clone(), keys, number))
     }
 }
