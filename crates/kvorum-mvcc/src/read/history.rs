@@ -7,6 +7,7 @@ use bytes::Bytes;
 use kvorum_model::{Event, EventKind, KeyValue, Revision};
 use kvorum_store::{LazyValue, Store, StoreError, View};
 
+use super::history_page::{End, OpenPage};
 use super::{ReadError, ReadView};
 use crate::author::Author;
 use crate::cache::detached;
@@ -45,6 +46,14 @@ pub(super) type RequestedRecord = (KeyValue, Option<UnreadRecord>);
 pub(super) struct UnreadRecord {
     record: LazyValue,
     value_bytes: usize,
+}
+
+/// The size of a version's key and its whole value.
+pub(super) fn whole_bytes((kv, unread): &RequestedRecord) -> usize {
+    kv.key.len()
+        + unread
+            .as_ref()
+            .map_or(kv.value.len(), |unread| unread.value_bytes)
 }
 
 /// An event whose values may still be on their way from the disk.
@@ -88,14 +97,14 @@ impl RequestedEvent {
     }
 }
 
-fn read_all(events: Vec<RequestedEvent>) -> Result<Vec<Event>, StoreError> {
+pub(super) fn read_all(events: Vec<RequestedEvent>) -> Result<Vec<Event>, StoreError> {
     events.into_iter().map(RequestedEvent::read).collect()
 }
 
 impl<S: Store> ReadView<S> {
     /// The changes from revision `from` on, for as long as at most `changes_max` are looked at (whole revisions; at
     /// least one) and those that are `wanted` take at most about `bytes_max`. `wanted` is asked with key, kind and
-    /// revision, and says whether the event is wanted, and whether with the record before it.
+    /// revision, and says whether the event is wanted, and whether with the record before it. It may be asked beyond the end of the page.
     ///
     /// Refused with `Compacted` if `from` is below the last compaction.
     pub fn history(
@@ -129,38 +138,28 @@ impl<S: Store> ReadView<S> {
         if from < self.compacted() {
             return Err(kvorum_model::Error::Compacted.into());
         }
-        let (mut events, mut through) = (Vec::new(), from - 1);
-        let page = |events, through| read_all(events).map(|events| HistoryPage { events, through });
-        let (mut looked_at, mut bytes) = (0, 0);
+        let view = self.store_view();
+        let mut page = OpenPage::new(view, from, bytes_max, revision_bytes_max);
+        let (mut reading, mut looked_at, mut through) = (from, 0, last.max(from - 1));
         let end = history_key(last + 1, 0);
-        let changes = self
-            .store_view()
-            .range(Bound::Included(history_key(from, 0)), Bound::Excluded(end));
-        let (mut reading, mut events_before, mut revision_bytes) = (from, 0, 0);
-        for item in changes {
+        for item in view.range(Bound::Included(history_key(from, 0)), Bound::Excluded(end)) {
             let (key, record) = item?;
             let change = read_change(&key, &record)?;
-            if change.main > reading {
+            if change.main > reading && (looked_at >= changes_max || page.is_full()) {
                 through = change.main - 1;
-                if looked_at >= changes_max || bytes >= bytes_max {
-                    return Ok((page(events, through)?, None));
-                }
-                (reading, events_before, revision_bytes) = (change.main, events.len(), 0);
+                break;
             }
+            reading = change.main;
             looked_at += 1;
             let wanted = wanted(&change.key, change.kind, change.main);
-            if wanted != Wanted::No {
-                let event = self.request_event(change, wanted == Wanted::WithPrevious)?;
-                bytes += event.bytes();
-                revision_bytes += size_of::<Event>() + event.bytes();
-                events.push(event);
-            }
-            if revision_bytes > revision_bytes_max {
-                events.truncate(events_before);
-                return Ok((page(events, through)?, Some(reading)));
+            let with_previous = self.has_previous(&change, wanted);
+            if wanted != Wanted::No
+                && let Some(end) = page.push(change, with_previous)?
+            {
+                return Ok(page.close(end)?);
             }
         }
-        Ok((page(events, last.max(through))?, None))
+        Ok(page.close(End { through, large: None })?)
     }
 
     /// The wanted events among some changes of one revision, until they take `bytes_max`, and the number of the next change.
@@ -179,7 +178,7 @@ impl<S: Store> ReadView<S> {
             next += 1;
             let wanted = wanted(&change.key, change.kind);
             if wanted != Wanted::No {
-                let event = self.request_event(change, wanted == Wanted::WithPrevious)?;
+                let event = self.request_event(change, wanted)?;
                 bytes += event.bytes();
                 events.push(event);
                 if bytes >= bytes_max {
@@ -193,13 +192,15 @@ impl<S: Store> ReadView<S> {
         }
     }
 
-    fn request_event(&self, change: Change, with_previous: bool) -> Result<RequestedEvent, StoreError> {
-        let previous = match change.prev {
-            // etcd reads it at the revision before; it is gone if that is compacted.
-            1.. if with_previous && change.main > self.compacted() => {
-                request_version(self.store_view(), &change.key, change.prev)?
-            }
-            _ => None,
+    /// etcd reads the previous record at the revision before the change, so it is gone if that is compacted.
+    fn has_previous(&self, change: &Change, wanted: Wanted) -> bool {
+        wanted == Wanted::WithPrevious && change.prev > 0 && change.main > self.compacted()
+    }
+
+    fn request_event(&self, change: Change, wanted: Wanted) -> Result<RequestedEvent, StoreError> {
+        let previous = match self.has_previous(&change, wanted) {
+            true => request_version(self.store_view(), &change.key, change.prev)?,
+            false => None,
         };
         request_change(self.store_view(), change, previous)
     }
@@ -284,10 +285,20 @@ fn request_change(
     change: Change,
     previous: Option<RequestedRecord>,
 ) -> Result<RequestedEvent, StoreError> {
+    event_of(change, previous, |put| request_version(view, &put.key, put.main))
+}
+
+/// `request_put` finds the record, unless the change is a deletion.
+pub(super) fn event_of(
+    change: Change,
+    previous: Option<RequestedRecord>,
+    request_put: impl FnOnce(&Change) -> Result<Option<RequestedRecord>, StoreError>,
+) -> Result<RequestedEvent, StoreError> {
     let record = match change.kind {
         EventKind::Delete => deletion(change.key, change.main),
-        EventKind::Put => request_version(view, &change.key, change.main)?
-            .ok_or_else(|| corrupt("a put in the history has no record"))?,
+        EventKind::Put => {
+            request_put(&change)?.ok_or_else(|| corrupt("a put in the history has no record"))?
+        }
     };
     Ok(RequestedEvent::new(change.kind, record, previous))
 }
@@ -307,9 +318,15 @@ fn request_version(
     key: &[u8],
     main: Revision,
 ) -> Result<Option<RequestedRecord>, StoreError> {
-    let stored = data_key(key, main);
-    view.request(&stored)?
-        .map_or(Ok(None), |record| requested(&stored, record))
+    request_stored(view, &data_key(key, main))
+}
+
+pub(super) fn request_stored(
+    view: &impl View,
+    stored: &Bytes,
+) -> Result<Option<RequestedRecord>, StoreError> {
+    view.request(stored)?
+        .map_or(Ok(None), |record| requested(stored, record))
 }
 
 /// Returns `None` if the version is a deletion.

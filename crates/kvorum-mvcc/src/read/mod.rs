@@ -5,6 +5,7 @@ mod by_key;
 mod count;
 mod hash;
 mod history;
+mod history_page;
 mod known;
 mod listing;
 mod place;
