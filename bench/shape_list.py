@@ -4,8 +4,10 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Literal
 
-Kind = Literal["put", "delete", "get", "pages", "watch", "hash", "snapshot", "compact", "restart", "settle"]
-Option = Literal["prefix", "prev_kv", "first", "last", "oldest"]
+Kind = Literal[
+    "put", "delete", "get", "pages", "watch", "hash", "snapshot", "compact", "lease", "expiry", "restart", "settle"
+]
+Option = Literal["prefix", "prev_kv", "first", "last", "oldest", "cold"]
 PREFIX: tuple[Option, ...] = ("prefix",)
 # A prime, so that successive calls are spread over all keys.
 SCATTERED = 104_729
@@ -130,15 +132,42 @@ def large(scale: float) -> list[Step]:
 
 
 def border(scale: float) -> list[Step]:
-    """20,000 keys just below and just above the size at which values get their own files"""
-    keys = round(20_000 * scale)
-    sizes = (1900, 2200)
-    steps = [*(fill(f"/{size}/{{folder}}/{{number}}", keys, size) for size in sizes), SETTLE]
-    for size, filled in zip(sizes, steps[:2], strict=True):
-        steps.append(Step(f"get of {size:,} bytes", "get", filled.key, keys, stride=SCATTERED, calls=2000))
+    """40 MB of values on each side of the limits at 2 KiB and 64 KiB"""
+    fills = [
+        fill(f"/{size}/{{folder}}/{{number}}", round(keys * scale), size, batch=10)
+        for size, keys in ((1900, 20_000), (2200, 20_000), (60_000, 600), (70_000, 600))
+    ]
+    steps = [*fills, SETTLE]
+    for filled in fills:
+        size = filled.bytes
+        calls = min(2000, filled.keys)
+        steps.append(Step(f"get of {size:,} bytes", "get", filled.key, filled.keys, stride=SCATTERED, calls=calls))
         steps.append(Step(f"whole list of {size:,} bytes each", "get", f"/{size}/", calls=3, options=PREFIX))
     return steps
 
 
+def cold(scale: float) -> list[Step]:
+    """20,000 keys of 10 KB that are not in the page cache"""
+    objects = fill("/objects/{folder}/{number}", round(20_000 * scale), 10_000, batch=20)
+    return [
+        objects,
+        SETTLE,
+        Step("restart, until ready", "restart", options=("cold",)),
+        Step("get", "get", objects.key, objects.keys, stride=SCATTERED, calls=200),
+        Step("first whole list", "get", "/objects/", options=PREFIX),
+    ]
+
+
+def leases(scale: float) -> list[Step]:
+    """5,000 leases of three seconds, with one key each"""
+    count = round(5000 * scale)
+    return [
+        Step("grant and put, 64 callers", "lease", "/leased/{number}", count, calls=count, callers=64),
+        Step("from the last grant until all have expired", "expiry", "/leased/", options=PREFIX),
+    ]
+
+
 # The description of a function is the heading of its rows.
-SHAPES: dict[str, Callable[[float], list[Step]]] = {shape.__name__: shape for shape in (many, old, hot, large, border)}
+SHAPES: dict[str, Callable[[float], list[Step]]] = {
+    shape.__name__: shape for shape in (many, old, hot, large, border, cold, leases)
+}

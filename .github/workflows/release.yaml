@@ -55,6 +55,11 @@ jobs:
         run: |
           git config --global --add safe.directory "$PWD"
           grep --line-regexp --fixed-strings "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+      # The training of the program uses etcd's Go client.
+      - uses: actions/setup-go@v5
+        with:
+          go-version: "1.26"
+          cache: false
       - run: tools/package/run
       - run: tools/package/check-full
       - uses: actions/upload-artifact@v4

@@ -22,8 +22,10 @@ import (
 )
 
 const (
-	stepTimeout = 30 * time.Minute
-	folders     = 200
+	stepTimeout  = 30 * time.Minute
+	folders      = 200
+	leaseSeconds = 3
+	expiryPoll   = 20 * time.Millisecond
 )
 
 type step struct {
@@ -140,6 +142,15 @@ func (s step) call(ctx context.Context, client *clientv3.Client, call int) int64
 		return s.pages(ctx, client)
 	case "watch":
 		return s.watch(ctx, client, call)
+	case "lease":
+		lease := checked(client.Grant(ctx, leaseSeconds))
+		checked(client.Put(ctx, s.key(call), "", clientv3.WithLease(lease.ID)))
+		return lease.TTL
+	case "expiry":
+		for checked(client.Get(ctx, s.Key, append(s.options(), clientv3.WithCountOnly())...)).Count > 0 {
+			time.Sleep(expiryPoll)
+		}
+		return 0
 	case "hash":
 		return checked(client.HashKV(ctx, client.Endpoints()[0], 0)).HashRevision
 	case "snapshot":
