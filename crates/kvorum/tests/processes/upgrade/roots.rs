@@ -69,7 +69,9 @@ async fn member_that_joins_during_the_upgrade_rolls_back() {
     for command in [join, rolled_back] {
         joiner.start_as(command);
         joiner.wait_for_status().await;
-        assert!(joiner.client().get("key").await.unwrap().is_some());
+        // A learner refuses linearizable reads until it is promoted.
+        let read = async || joiner.client().get("key").await.ok();
+        assert!(eventually("the member serves", PATIENCE, read).await.is_some());
         joiner.kill().await;
     }
 }
