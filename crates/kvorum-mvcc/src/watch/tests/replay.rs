@@ -40,7 +40,7 @@ impl Watchers {
             fragment_bytes_max: 300,
         };
         let mut world = World::new(options);
-        if seed % 3 == 0 {
+        if seed.is_multiple_of(3) {
             world.hub.key_span = 0;
         }
         let streams = (0..4).map(|_| world.hub.open()).collect();
