@@ -4,8 +4,6 @@
 //! the size of the file. Large values are then read a second time, one by one.
 
 use std::io::{self, Write};
-use std::panic::resume_unwind;
-use std::sync::mpsc::{SyncSender, sync_channel};
 
 use kvorum_model::EventKind;
 use kvorum_mvcc::exchange::{Contents, Extras, Version};
@@ -22,8 +20,8 @@ use crate::{Error, Progress};
 const SMALL_BYTES: usize = 512;
 /// A store whose sorted items take less needs no temporary file.
 const SORTER_BYTES: usize = if cfg!(test) { 2000 } else { 8 << 20 };
-/// The scan hands over so many bytes of versions at a time.
-const BATCH_BYTES: usize = if cfg!(test) { 2000 } else { 1 << 20 };
+/// The scan reports its progress after so many bytes of keys and values.
+const PROGRESS_BYTES: u64 = if cfg!(test) { 2000 } else { 1 << 20 };
 
 // The first byte of an item in the sorter says what follows.
 /// The record of a deletion.
@@ -54,22 +52,20 @@ impl Export {
     }
 
     fn scan(contents: Box<dyn Contents>, progress: Progress<'_>) -> Result<Export, Error> {
-        // Encoding and sorting take almost as long as the scan, so they get a thread of their own.
         let mut sorter = Sorter::new(contents.scratch_dir(), SORTER_BYTES);
-        std::thread::scope(|scope| {
-            let (batches, received) = sync_channel::<Vec<Version>>(1);
-            let sort = || {
-                received
-                    .into_iter()
-                    .flatten()
-                    .try_for_each(|version| sort(version, &mut sorter))
-            };
-            let sorting = std::thread::Builder::new().name("export-sort".into());
-            let sorting = sorting.spawn_scoped(scope, sort)?;
-            let scanned = send_versions(&*contents, batches, progress);
-            sorting.join().unwrap_or_else(|panic| resume_unwind(panic))?;
-            scanned
-        })?;
+        let mut read = 0;
+        let mut report_at = 0;
+        for version in contents.versions() {
+            let version = version?;
+            read += (version.kv.key.len() + version.kv.value.len()) as u64;
+            sort(version, &mut sorter)?;
+            if read >= report_at {
+                report_at = read + PROGRESS_BYTES;
+                if !progress(read, 0) {
+                    return Err(Error::Cancelled);
+                }
+            }
+        }
         let mut export = Export {
             extras: contents.extras()?,
             contents,
@@ -108,6 +104,7 @@ impl Export {
     }
 
     fn write_changes(&mut self, writer: &mut Writer<'_>, with_values: bool) -> Result<(), Error> {
+        let mut stored_key = Vec::new();
         let mut record = Vec::new();
         self.sorter.each(|(revision, sub), item| {
             self.contents.renew();
@@ -117,8 +114,9 @@ impl Export {
                 sub,
                 is_deletion: kind == DELETION,
             };
+            place.encode_into(&mut stored_key);
             if kind != LARGE_PUT {
-                return Ok(writer.put(&place.encode(), payload)?);
+                return Ok(writer.put(&stored_key, payload)?);
             }
             let (record_bytes, key) = payload.split_first_chunk().expect("a length comes first");
             if with_values {
@@ -126,34 +124,8 @@ impl Export {
                 record = schema::record(EventKind::Put, kv).encode_to_vec();
             }
             record.resize(usize::from_le_bytes(*record_bytes), 0);
-            Ok(writer.put(&place.encode(), &record)?)
+            Ok(writer.put(&stored_key, &record)?)
         })
-    }
-}
-
-/// Ends early if the receiver has failed, which reports its own error.
-fn send_versions(
-    contents: &dyn Contents,
-    batches: SyncSender<Vec<Version>>,
-    progress: Progress<'_>,
-) -> Result<(), Error> {
-    let mut versions = contents.versions();
-    let mut read = 0;
-    loop {
-        let (mut batch, mut bytes) = (Vec::new(), 0);
-        while bytes + size_of_val(&batch[..]) < BATCH_BYTES
-            && let Some(version) = versions.next().transpose()?
-        {
-            bytes += version.kv.key.len() + version.kv.value.len();
-            batch.push(version);
-        }
-        if batch.is_empty() || batches.send(batch).is_err() {
-            return Ok(());
-        }
-        read += bytes as u64;
-        if !progress(read, 0) {
-            return Err(Error::Cancelled);
-        }
     }
 }
 
@@ -163,7 +135,7 @@ fn sort(version: Version, sorter: &mut Sorter) -> io::Result<()> {
     sorter.push((place.revision, place.sub), |item| {
         if place.is_deletion || bytes <= SMALL_BYTES {
             item.push(if place.is_deletion { DELETION } else { SMALL_PUT });
-            record.encode(item).expect("a vector has room");
+            record.encode_raw(item);
         } else {
             item.push(LARGE_PUT);
             item.extend_from_slice(&bytes.to_le_bytes());

@@ -90,9 +90,20 @@ impl Place {
     }
 
     pub(crate) fn encode(self) -> Vec<u8> {
-        let end: &[u8] = if self.is_deletion { b"t" } else { b"" };
-        let sub = u64::from(self.sub).to_be_bytes();
-        [&self.revision.to_be_bytes()[..], b"_", &sub, end].concat()
+        let mut key = Vec::new();
+        self.encode_into(&mut key);
+        key
+    }
+
+    /// Overwrites a buffer that is used again.
+    pub(crate) fn encode_into(self, key: &mut Vec<u8>) {
+        key.clear();
+        key.extend_from_slice(&self.revision.to_be_bytes());
+        key.push(b'_');
+        key.extend_from_slice(&u64::from(self.sub).to_be_bytes());
+        if self.is_deletion {
+            key.push(b't');
+        }
     }
 
     pub(crate) fn decode(key: &[u8]) -> Result<Place, Error> {

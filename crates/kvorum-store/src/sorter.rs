@@ -1,6 +1,7 @@
 //! Sorts the versions of a store by revision. Sorted runs go to a temporary file, and are merged each time they are read.
 //!
 //! A store keeps its versions in key order. One scan and this sort cost much less than a search for each change.
+//! While the scan fills a run, another thread sorts and writes the one before.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -9,11 +10,13 @@ use std::collections::BinaryHeap;
 use std::collections::binary_heap::PeekMut;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
+use std::panic::resume_unwind;
 use std::path::PathBuf;
+use std::thread::JoinHandle;
 
 use tempfile::SpooledTempFile;
 
-/// The memory for a run while it is sorted.
+/// The memory for a run while it is filled or sorted.
 const RUN_BYTES: usize = if cfg!(test) { 2000 } else { 8 << 20 };
 /// What is read of a run at a time.
 const READ_BYTES: usize = if cfg!(test) { 100 } else { 16 << 10 };
@@ -27,13 +30,27 @@ pub type Position = (i64, u32);
 
 /// Takes payloads in any order, and returns them in the order of their positions.
 pub struct Sorter {
+    open: OpenRun,
+    /// `None` while the file is with the thread, and after an error.
+    file: Option<RunFile>,
+    /// The thread also returns its emptied run, whose memory is used again.
+    writing: Option<JoinHandle<io::Result<(RunFile, OpenRun)>>>,
+}
+
+/// A run that is not sorted yet.
+#[derive(Default)]
+struct OpenRun {
+    /// Each item has the place of its payload.
+    items: Vec<(Position, Range<usize>)>,
+    payloads: Vec<u8>,
+}
+
+/// The sorted runs.
+struct RunFile {
     file: SpooledTempFile,
     memory_bytes: usize,
     dir: PathBuf,
     runs: Vec<Range<u64>>,
-    /// The open run: its items, and the places of their payloads.
-    items: Vec<(Position, Range<usize>)>,
-    payloads: Vec<u8>,
 }
 
 impl Sorter {
@@ -41,12 +58,14 @@ impl Sorter {
     pub fn new(dir: Option<PathBuf>, memory_bytes: usize) -> Sorter {
         let dir = dir.unwrap_or_else(std::env::temp_dir);
         Sorter {
-            file: SpooledTempFile::new_in(memory_bytes, &dir),
-            memory_bytes,
-            dir,
-            runs: Vec::new(),
-            items: Vec::new(),
-            payloads: Vec::new(),
+            open: OpenRun::default(),
+            file: Some(RunFile {
+                file: SpooledTempFile::new_in(memory_bytes, &dir),
+                memory_bytes,
+                dir,
+                runs: Vec::new(),
+            }),
+            writing: None,
         }
     }
 
@@ -55,31 +74,79 @@ impl Sorter {
     /// # Errors
     /// The file cannot be written. The kind is `StorageFull` if it would take space that the store needs.
     pub fn push(&mut self, position: Position, write: impl FnOnce(&mut Vec<u8>)) -> io::Result<()> {
-        let start = self.payloads.len();
-        write(&mut self.payloads);
-        self.items.push((position, start..self.payloads.len()));
-        match self.payloads.len() + size_of_val(&self.items[..]) >= RUN_BYTES {
+        let OpenRun { items, payloads } = &mut self.open;
+        let start = payloads.len();
+        write(payloads);
+        items.push((position, start..payloads.len()));
+        match payloads.len() + size_of_val(&items[..]) >= RUN_BYTES {
             true => self.end_run(),
             false => Ok(()),
         }
     }
 
+    /// Visits all items in order, each with its payload. It can fail as [`Sorter::push`] does.
+    pub fn each<E: From<io::Error>>(
+        &mut self,
+        visit: impl FnMut(Position, &[u8]) -> Result<(), E>,
+    ) -> Result<(), E> {
+        // A slow reader must not keep the memory of the open runs.
+        let (mut file, _) = self.take_file()?;
+        if !self.open.items.is_empty() {
+            file.append(&mut self.open)?;
+        }
+        self.open = OpenRun::default();
+        self.file.insert(file).merge(visit)
+    }
+
     fn end_run(&mut self) -> io::Result<()> {
-        self.items.sort_unstable_by_key(|(position, _)| *position);
+        let (mut file, empty) = self.take_file()?;
+        let mut full = std::mem::replace(&mut self.open, empty);
+        self.writing = Some(thread().spawn(move || file.append(&mut full).map(|()| (file, full)))?);
+        Ok(())
+    }
+
+    /// Waits until the file has all full runs, and returns it with an empty run.
+    fn take_file(&mut self) -> io::Result<(RunFile, OpenRun)> {
+        if let Some(writing) = self.writing.take() {
+            return writing.join().unwrap_or_else(|panic| resume_unwind(panic));
+        }
+        let file = self.file.take().expect("a sorter is not used after an error");
+        Ok((file, OpenRun::default()))
+    }
+}
+
+impl Drop for Sorter {
+    /// The system takes long to free a large file, and the end of a response should not wait for that.
+    fn drop(&mut self) {
+        if let Some(runs) = self.file.take_if(|runs| runs.file.is_rolled()) {
+            // If the system has no thread left, the file is closed here.
+            let _ = thread().spawn(move || drop(runs));
+        }
+    }
+}
+
+fn thread() -> std::thread::Builder {
+    std::thread::Builder::new().name("sorter".into())
+}
+
+impl RunFile {
+    /// Sorts a run, and moves its items to the file.
+    fn append(&mut self, run: &mut OpenRun) -> io::Result<()> {
+        run.items.sort_unstable_by_key(|(position, _)| *position);
         let start = self.file.seek(SeekFrom::End(0))?;
-        let bytes = (self.payloads.len() + self.items.len() * HEADER_BYTES) as u64;
+        let bytes = (run.payloads.len() + run.items.len() * HEADER_BYTES) as u64;
         if start + bytes > self.memory_bytes as u64 {
             let still_in_memory = if self.file.is_rolled() { 0 } else { start };
             self.check_room(still_in_memory + bytes)?;
         }
         let mut out = io::BufWriter::with_capacity(16 * READ_BYTES, &mut self.file);
-        for ((revision, sub), payload) in self.items.drain(..) {
+        for ((revision, sub), payload) in run.items.drain(..) {
             out.write_all(&revision.to_le_bytes())?;
             out.write_all(&sub.to_le_bytes())?;
             out.write_all(&(payload.len() as u32).to_le_bytes())?;
-            out.write_all(&self.payloads[payload])?;
+            out.write_all(&run.payloads[payload])?;
         }
-        self.payloads.clear();
+        run.payloads.clear();
         self.runs.push(start..out.stream_position()?);
         Ok(())
     }
@@ -99,18 +166,10 @@ impl Sorter {
         Err(io::Error::new(io::ErrorKind::StorageFull, why))
     }
 
-    /// Visits all items in order, each with its payload.
-    pub fn each<E: From<io::Error>>(
+    fn merge<E: From<io::Error>>(
         &mut self,
         mut visit: impl FnMut(Position, &[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
-        if !self.items.is_empty() {
-            self.end_run()?;
-        }
-        // A slow reader must not keep the memory of the open run.
-        self.items.shrink_to_fit();
-        self.payloads.shrink_to_fit();
-
         let run = |unread: &Range<u64>| Run {
             unread: unread.clone(),
             ..Run::default()
@@ -179,6 +238,21 @@ mod tests {
     use kvorum_testkit::Random;
 
     use super::*;
+
+    #[test]
+    fn an_error_of_the_thread_reaches_the_next_call() {
+        let parent = tempfile::tempdir().unwrap();
+        let push_run = |sorter: &mut Sorter| sorter.push((1, 0), |out| out.extend([0; RUN_BYTES]));
+        let visit = |sorter: &mut Sorter| sorter.each(|_, _| io::Result::Ok(()));
+        for next_call in [push_run, visit] {
+            let mut sorter = Sorter::new(Some(parent.path().join("missing")), 0);
+            push_run(&mut sorter).unwrap();
+            assert_eq!(
+                next_call(&mut sorter).unwrap_err().kind(),
+                io::ErrorKind::NotFound
+            );
+        }
+    }
 
     #[test]
     fn items_of_many_runs_come_in_order_from_memory_and_from_a_file() {

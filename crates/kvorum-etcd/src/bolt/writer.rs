@@ -111,7 +111,8 @@ impl<'a> Writer<'a> {
         let (count, mut data) = (self.lengths.len(), std::mem::take(&mut self.data));
         let first = data[..self.lengths.first().map_or(0, |first| first.0)].to_vec();
         // A position counts from its own element.
-        let (mut elements, mut position) = (Vec::new(), count * ELEMENT_BYTES);
+        let mut position = count * ELEMENT_BYTES;
+        let mut elements = Vec::with_capacity(position);
         for (key, value) in self.lengths.drain(..) {
             let fields = [flags, small(position), small(key), small(value)];
             elements.extend(fields.map(u32::to_le_bytes).as_flattened());
