@@ -110,12 +110,25 @@ impl<V: View> View for StateView<V> {
     }
 
     fn versions(&self, from: Bound<Bytes>, to: Bound<Bytes>, revisions: RangeInclusive<u64>) -> LazyIter<'_> {
+        self.versions_since(from, to, revisions, 0)
+    }
+
+    fn versions_since(
+        &self,
+        from: Bound<Bytes>,
+        to: Bound<Bytes>,
+        revisions: RangeInclusive<u64>,
+        since: u64,
+    ) -> LazyIter<'_> {
         let Some(first) = self.hidden_from else {
-            return self.view.versions(from, to, revisions);
+            return self.view.versions_since(from, to, revisions, since);
         };
         // The store must not leave out a version that only a hidden one has replaced.
         let oldest = (first.main as u64 - 1).min(*revisions.start());
-        self.filtered(self.view.versions(from, to, oldest..=*revisions.end()))
+        self.filtered(
+            self.view
+                .versions_since(from, to, oldest..=*revisions.end(), since),
+        )
     }
 
     #[inline]

@@ -262,6 +262,18 @@ pub trait View: Clone + Send + Sync + 'static {
         self.lazy_range(from, to)
     }
 
+    /// Like [`View::versions`], for a caller that knows that none of the versions it needs is older than `since`. It must ignore
+    /// the older ones, too.
+    fn versions_since(
+        &self,
+        from: Bound<Bytes>,
+        to: Bound<Bytes>,
+        revisions: RangeInclusive<u64>,
+        _since: u64,
+    ) -> LazyIter<'_> {
+        self.versions(from, to, revisions)
+    }
+
     /// The newest version of a name up to a revision. `from` is the key of that name and revision, and `to` follows all of its versions.
     fn first_version(&self, from: Bytes, to: Bytes) -> Result<Option<(Bytes, Bytes)>, StoreError> {
         self.range(Bound::Included(from), Bound::Excluded(to))

@@ -101,7 +101,7 @@ impl<S: Store> ReadView<S> {
         at: Revision,
         visit: &mut Visit<'_>,
     ) -> Result<ControlFlow<()>, StoreError> {
-        let mut walk = Walk::new(self.store_view(), at);
+        let mut walk = Walk::new(self.store_view(), keys, at);
         let (mut walked_keys, cache) = (0, &self.shared().1.cache);
         let mut fills_cache = at == self.revision();
         for (key, indexed) in keys.iter() {
@@ -151,6 +151,8 @@ impl<S: Store> ReadView<S> {
 struct Walk<'a, V> {
     view: &'a V,
     at: Revision,
+    /// None of the records is older than this revision.
+    since: u64,
     iter: Option<LazyIter<'a>>,
     steps: usize,
     /// What the versions of the present key begin with.
@@ -158,10 +160,15 @@ struct Walk<'a, V> {
 }
 
 impl<'a, V: View> Walk<'a, V> {
-    fn new(view: &'a V, at: Revision) -> Self {
+    fn new(view: &'a V, keys: &Packed, at: Revision) -> Self {
+        // The record of a key that has changed after `at` may be of any age.
+        let revisions = keys
+            .iter()
+            .map(|(_, indexed)| indexed.map_or(0, |known| known.mod_revision));
         Walk {
             view,
             at,
+            since: revisions.min().unwrap_or(0) as u64,
             iter: None,
             steps: 0,
             prefix: Vec::new(),
@@ -179,7 +186,7 @@ impl<'a, V: View> Walk<'a, V> {
                     steps = 0;
                     let from = Bound::Included(data_key(key, self.at));
                     let to = Bound::Excluded(vec![DATA + 1].into());
-                    iter.insert(self.view.versions(from, to, only(self.at)))
+                    iter.insert(self.view.versions_since(from, to, only(self.at), self.since))
                 }
             };
             let Some(item) = iter.next() else {

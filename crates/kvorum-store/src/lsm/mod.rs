@@ -37,6 +37,7 @@ mod layout;
 mod manifest;
 mod memtable;
 mod merge;
+mod newest;
 mod open;
 mod pace;
 mod presence;

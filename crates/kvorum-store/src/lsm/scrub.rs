@@ -17,7 +17,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::blocks::is_only_checksum_wrong;
 use super::fault::{Fault, caught, reading};
-use super::shape::ALL_REVISIONS;
+use super::tables::Needed;
 use super::values::Pointer;
 use super::values::collect::Goal;
 use super::{LsmStore, Shared, lock};
@@ -140,7 +140,7 @@ impl Shared {
 
     fn read_live_values(&self, id: u64) -> Result<(), Fault> {
         let shape = lock(&self.structure).shape();
-        let mut entries = shape.range(&(Bound::Unbounded, Bound::Unbounded), SeqNo::MAX, &ALL_REVISIONS)?;
+        let mut entries = shape.range(&(Bound::Unbounded, Bound::Unbounded), SeqNo::MAX, &Needed::ALL)?;
         while let Some(entry) = reading("reading the tables", || entries.next().transpose())? {
             if entry.key.value_type == ValueType::Indirection
                 && let Some(pointer) = Pointer::decode(&entry.value)

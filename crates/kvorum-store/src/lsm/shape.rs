@@ -7,28 +7,20 @@
 //! one, so nothing that such a reader may see is dropped.
 
 use std::collections::VecDeque;
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use lsm_tree::merge::{BoxedIterator, Merger};
-use lsm_tree::mvcc_stream::MvccStream;
 use lsm_tree::{InternalValue, SeqNo, ValueType};
 
 use super::fault::{Fault, reading};
 use super::memtable::{MemRange, Memtable};
 use super::merge::schedule::Notice;
+use super::newest::Newest;
 use super::space::{GarbageBytes, garbage_bytes};
-use super::tables::{Interval, Tables};
+use super::tables::{Interval, Needed, Tables};
 use super::values::hot::HotValues;
 use super::values::{Pointer, Values};
-
-/// A range that is for reads at these revisions leaves nothing out.
-pub(super) const ALL_REVISIONS: RangeInclusive<u64> = 0..=u64::MAX;
-
-/// The newest entry of each key in key order, from both ends. Deletions are among them: they cost as much as others.
-/// A [`Pointer`] has the type `Indirection`.
-pub(super) type Entries = Box<dyn DoubleEndedIterator<Item = lsm_tree::Result<InternalValue>> + Send>;
 
 pub(super) struct Shape {
     /// Newest first; the active one is the first.
@@ -150,20 +142,15 @@ impl Shape {
     }
 
     /// The newest entries below `number` of the keys in an interval, none of whose bounds is an empty key. They may lack the versions
-    /// that no read at one of `revisions` sees.
-    pub(super) fn range(
-        &self,
-        keys: &Interval,
-        number: SeqNo,
-        revisions: &RangeInclusive<u64>,
-    ) -> Result<Entries, Fault> {
+    /// that are not `needed`. A [`Pointer`] has the type `Indirection`.
+    pub(super) fn range(&self, keys: &Interval, number: SeqNo, needed: &Needed) -> Result<Newest, Fault> {
         reading("opening a range", || {
-            let mut sources = self.tables.sources(keys, revisions);
+            let mut sources = self.tables.sources(keys, needed);
             sources.extend(
-                self.in_memory(keys, number, *revisions.end())
+                self.in_memory(keys, number, *needed.revisions.end())
                     .map(|range| Box::new(range) as BoxedIterator<'_>),
             );
-            Ok(Box::new(MvccStream::new(Merger::new(sources))) as Entries)
+            Ok(Newest::of(sources))
         })
     }
 

@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-pub(super) use self::read::Interval;
+pub(super) use self::read::{Interval, Needed};
 use super::table::TableFile;
 use crate::history::{CHANGE, VERSION};
 
@@ -133,6 +133,8 @@ pub(super) struct Tables {
     all: Vec<Placed>,
     zones: [Vec<Run>; Zone::ALL.len()],
     segments: Vec<Run>,
+    /// The positions in `segments`, by their last revisions.
+    segments_by_revision: Vec<usize>,
     /// No read at this revision or a later one needs any segment.
     segments_expire_at: u64,
     bytes: u64,
@@ -155,9 +157,13 @@ impl Tables {
                 .filter(move |table| table.zones().any(|own| own == zone))
         };
         let expiries = segments.iter().filter_map(|table| table.place.expires_at);
+        let segments: Vec<Run> = runs(segments.iter().collect());
+        let mut segments_by_revision = Vec::from_iter(0..segments.len());
+        segments_by_revision.sort_by_key(|at| segments[*at].revisions.end());
         Tables {
             zones: Zone::ALL.map(|zone| runs(of_zone(zone).collect())),
-            segments: runs(segments.iter().collect()),
+            segments,
+            segments_by_revision,
             segments_expire_at: expiries.fold(0, u64::max),
             bytes: all.iter().map(|table| table.file.bytes).sum(),
             all,

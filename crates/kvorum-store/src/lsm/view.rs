@@ -25,7 +25,9 @@ use super::graveyard::Graveyard;
 use super::holds::NamedViews;
 use super::host::Host;
 use super::layout::Generation;
-use super::shape::{ALL_REVISIONS, Entries, Shape};
+use super::newest::Newest;
+use super::shape::Shape;
+use super::tables::Needed;
 use super::values::Pointer;
 use super::values::ahead::{ReadAhead, Reads};
 use super::{MARK_KEY, lock};
@@ -281,16 +283,11 @@ impl LsmView {
         Self { state }
     }
 
-    fn open(
-        &self,
-        from: Bound<Bytes>,
-        to: Bound<Bytes>,
-        revisions: RangeInclusive<u64>,
-    ) -> Result<LsmRange, StoreError> {
+    fn open(&self, from: Bound<Bytes>, to: Bound<Bytes>, needed: &Needed) -> Result<LsmRange, StoreError> {
         let opened = clamp(from, to).map(|(from, to)| {
             let shape = self.state.shape()?;
             let keys = (from.map(Into::into), to.map(Into::into));
-            let entries = shape.range(&keys, self.state.number, &revisions)?;
+            let entries = shape.range(&keys, self.state.number, needed)?;
             Ok::<_, Fault>((ReadAhead::new(entries), shape))
         });
         Ok(LsmRange {
@@ -328,18 +325,18 @@ impl View for LsmView {
     }
 
     fn range(&self, from: Bound<Bytes>, to: Bound<Bytes>) -> StoreIter<'_> {
-        match self.open(from, to, ALL_REVISIONS) {
+        match self.open(from, to, &Needed::ALL) {
             Ok(range) => Box::new(range),
             Err(error) => Box::new(std::iter::once(Err(error))),
         }
     }
 
     fn lazy_range(&self, from: Bound<Bytes>, to: Bound<Bytes>) -> LazyIter<'_> {
-        self.versions(from, to, ALL_REVISIONS)
+        self.versions(from, to, Needed::ALL.revisions)
     }
 
     fn scan(&self, from: Bound<Bytes>) -> LazyIter<'static> {
-        let range = match self.open(from, Bound::Unbounded, ALL_REVISIONS) {
+        let range = match self.open(from, Bound::Unbounded, &Needed::ALL) {
             Ok(range) => Arc::new(Mutex::new(range)),
             Err(error) => return Box::new(std::iter::once(Err(error))),
         };
@@ -357,7 +354,17 @@ impl View for LsmView {
     }
 
     fn versions(&self, from: Bound<Bytes>, to: Bound<Bytes>, revisions: RangeInclusive<u64>) -> LazyIter<'_> {
-        match self.open(from, to, revisions) {
+        self.versions_since(from, to, revisions, 0)
+    }
+
+    fn versions_since(
+        &self,
+        from: Bound<Bytes>,
+        to: Bound<Bytes>,
+        revisions: RangeInclusive<u64>,
+        since: u64,
+    ) -> LazyIter<'_> {
+        match self.open(from, to, &Needed { revisions, since }) {
             Ok(mut range) => Box::new(std::iter::from_fn(move || range.step(End::Front))),
             Err(error) => Box::new(std::iter::once(Err(error))),
         }
@@ -365,15 +372,16 @@ impl View for LsmView {
 
     fn first_version(&self, from: Bytes, to: Bytes) -> Result<Option<(Bytes, Bytes)>, StoreError> {
         let at = history::revision_of(&from).expect("the search begins at the key of a version");
-        let keys = (
-            Bound::Included(from.clone().into()),
-            Bound::Excluded(to.clone().into()),
-        );
+        let keys = (Bound::Included(from.into()), Bound::Excluded(to.into()));
         let found = self.state.shape()?.first_version(&keys, self.state.number, at);
         match found.inspect_err(|fault| self.state.home.note(fault))? {
             None => Ok(None),
             Some(entry) if entry.is_tombstone() => {
-                let mut rest = self.open(Bound::Included(from), Bound::Excluded(to), at..=at)?;
+                let needed = Needed {
+                    revisions: at..=at,
+                    since: 0,
+                };
+                let mut rest = self.open(keys.0.map(Into::into), keys.1.map(Into::into), &needed)?;
                 rest.next().transpose()
             }
             Some(entry) => work::step().map(|()| Some((entry.key.user_key.into(), entry.value.into()))),
@@ -425,7 +433,7 @@ impl View for LsmView {
 /// Pairs of a view in key order, from both ends. After an error it ends.
 struct LsmRange {
     /// The shape outlives the entries, which read parts of it: so that closing a range frees nothing large but through it.
-    opened: Option<(ReadAhead<Entries>, Arc<Shape>)>,
+    opened: Option<(ReadAhead<Newest>, Arc<Shape>)>,
     state: Arc<ViewState>,
 }
 

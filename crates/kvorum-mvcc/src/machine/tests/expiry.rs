@@ -1,8 +1,8 @@
 //! A machine whose store drops history by itself, beside one that deletes it record by record. Nobody can tell them apart.
 
 use bytes::Bytes;
-use kvorum_model::{Command, CommandLimits, Revision, Setting};
-use kvorum_store::{LsmStore, MemStore, Store, View, lsm};
+use kvorum_model::{Command, CommandLimits, KeyRange, Revision, Setting};
+use kvorum_store::{LsmStore, MemStore, Store, View, lsm, work};
 use kvorum_testkit::Random;
 
 use super::{entry, open, put, random};
@@ -115,6 +115,31 @@ fn answers_hashes_and_digests_are_equal_through_an_upgrade_and_crashes() {
         }
         assert!(disk.reader().view().removed() > 0);
     }
+}
+
+#[test]
+fn a_list_does_not_walk_over_tables_that_are_older_than_all_its_records() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut machine = without_cache(LsmStore::create(dir.path(), lsm::Options::default()).unwrap());
+    machine.maintenance(0).unwrap();
+    let mut indexes = 1..;
+    let walked = ["a", "b", "c"].map(|value| {
+        let puts = (0..100).map(|key| put(&format!("{key:03}"), value));
+        let log: Vec<_> = puts
+            .zip(&mut indexes)
+            .map(|(put, index)| entry(index, put))
+            .collect();
+        machine.apply(&log).unwrap();
+        machine.store().flush().unwrap();
+        machine.maintenance(0).unwrap();
+
+        let view = machine.reader().view();
+        let before = work::walked();
+        let page = view.page(&KeyRange::prefix(b""), 0, 100, usize::MAX).unwrap();
+        assert!(page.kvs.iter().map(|kv| &kv.value).eq([value; 100]));
+        work::walked() - before
+    });
+    assert_eq!(walked, [walked[0]; 3]);
 }
 
 /// The values are so large that chunks end between the versions of a key.

@@ -8,9 +8,25 @@ use lsm_tree::{InternalValue, SeqNo, UserKey, ValueType};
 
 use super::{Run, Stack, Tables, Zone};
 use crate::history::revision_of;
+use crate::lsm::table::TableFile;
 use crate::lsm::values::Pointer;
 
 pub(in crate::lsm) type Interval = (Bound<UserKey>, Bound<UserKey>);
+
+/// The versions that a range must not leave out.
+pub(in crate::lsm) struct Needed {
+    /// A read at one of these revisions sees them.
+    pub revisions: RangeInclusive<u64>,
+    /// They were written at this revision or later.
+    pub since: u64,
+}
+
+impl Needed {
+    pub const ALL: Needed = Needed {
+        revisions: 0..=u64::MAX,
+        since: 0,
+    };
+}
 
 impl Tables {
     /// The runs that may have keys of a zone for a read at revision `from` or later, newest first.
@@ -39,11 +55,12 @@ impl Tables {
         Ok(None)
     }
 
-    /// One source for each run that reaches into an interval. They may lack the versions that no read at one of `revisions` sees.
-    pub fn sources(&self, keys: &Interval, revisions: &RangeInclusive<u64>) -> Vec<BoxedIterator<'static>> {
+    /// One source for each run that reaches into an interval, and may have needed versions.
+    pub fn sources(&self, keys: &Interval, needed: &Needed) -> Vec<BoxedIterator<'static>> {
+        let Needed { revisions, since } = needed;
         let runs = zones_of(keys).flat_map(|zone| self.runs_with_segments(zone, *revisions.start()));
         runs.filter(|run| run.matters_at(revisions))
-            .filter_map(|run| run.source(keys))
+            .filter_map(|run| run.source(keys, *since))
             .collect()
     }
 
@@ -78,14 +95,14 @@ impl Tables {
             .iter()
             .filter(matters)
             .peekable();
-        let mut segments: Vec<&Run> = Vec::new();
-        if at < self.segments_expire_at {
-            segments.extend(self.segments.iter().filter(matters));
-            segments.sort_by_key(|run| *run.revisions.end());
-        }
+        let mut segments = (self.segments_by_revision.iter().rev())
+            .take_while(move |_| at < self.segments_expire_at)
+            .map(|position| &self.segments[*position])
+            .filter(matters)
+            .peekable();
         std::iter::from_fn(move || {
             let last_in_zone = zone.peek().map(|run| *run.revisions.end());
-            let newer = segments.pop_if(|run| Some(*run.revisions.end()) > last_in_zone);
+            let newer = segments.next_if(|run| Some(*run.revisions.end()) > last_in_zone);
             newer.or_else(|| zone.next())
         })
     }
@@ -97,14 +114,18 @@ impl Run {
         self.revisions.start() <= revisions.end() && !has_expired
     }
 
-    /// The entries in an interval. The tables are opened one after the other. A [`Pointer`] gets the type `Indirection`.
-    fn source(&self, keys: &Interval) -> Option<BoxedIterator<'static>> {
+    /// The entries in an interval, without the tables that end before revision `since`. The tables are opened one after the other.
+    /// A [`Pointer`] gets the type `Indirection`.
+    fn source(&self, keys: &Interval, since: u64) -> Option<BoxedIterator<'static>> {
         let positions = self.positions(keys);
-        if positions.is_empty() {
+        if positions.is_empty() || *self.revisions.end() < since {
             return None;
         }
         let (tables, keys) = (self.tables.clone(), keys.clone());
-        let entries = positions.flat_map(move |at| tables[at].file.table.range(keys.clone()));
+        let entries = positions
+            .map(move |at| tables[at].file.clone())
+            .filter(move |file| *file.revisions().end() >= since)
+            .flat_map(move |file| file.table.range(bounds_within(&file, &keys)));
         Some(Box::new(entries.map(|mut entry| {
             if let Ok(entry) = &mut entry {
                 mark_pointer(entry);
@@ -144,6 +165,19 @@ impl Run {
         });
         start..end
     }
+}
+
+/// The bounds of an interval that lie within a table. `lsm-tree` searches each block for each bound that it gets.
+fn bounds_within(file: &TableFile, (from, to): &Interval) -> Interval {
+    let within = |bound: &Bound<UserKey>| match bound {
+        Bound::Included(key) | Bound::Excluded(key)
+            if (file.first_key()..=file.last_key()).contains(&&key[..]) =>
+        {
+            bound.clone()
+        }
+        _ => Bound::Unbounded,
+    };
+    (within(from), within(to))
 }
 
 #[inline]

@@ -136,7 +136,16 @@ impl Keyspace {
             revision,
         ] {
             let expected = visible(expected.clone(), at);
-            assert!(visible(self.read_at(at), at) == expected, "at {at}");
+            assert!(visible(self.read_at(at, 0), at) == expected, "at {at}");
+            let since = self.random.below(at + 1);
+            let recent = |mut records: Model| {
+                records.retain(|key, _| history::revision_of(key) >= Some(since));
+                visible(records, at)
+            };
+            assert!(
+                recent(self.read_at(at, since)) == recent(expected.clone()),
+                "at {at}, since {since}"
+            );
             for name in 0..40 {
                 let found = view.first_version(version(name, at), after(name)).unwrap();
                 let live = found
@@ -148,9 +157,14 @@ impl Keyspace {
         }
     }
 
-    fn read_at(&self, at: u64) -> Model {
+    fn read_at(&self, at: u64, since: u64) -> Model {
         let view = self.store.view();
-        let versions = view.versions(Bound::Included("d".into()), Bound::Excluded("e".into()), at..=at);
+        let versions = view.versions_since(
+            Bound::Included("d".into()),
+            Bound::Excluded("e".into()),
+            at..=at,
+            since,
+        );
         let wanted = versions
             .map(Result::unwrap)
             .filter(|(key, _)| history::revision_of(key) <= Some(at));
@@ -228,7 +242,7 @@ fn replaced_versions_stay_in_the_files_of_their_flush_until_those_are_deleted() 
     );
     keys = keys.crash();
     // A start reads the newest revision, and walks over no history for that.
-    assert_eq!(walk_at_most(100, || keys.read_at(1200)).len(), 100);
+    assert_eq!(walk_at_most(100, || keys.read_at(1200, 0)).len(), 100);
 
     keys.compact(1000);
     keys.survey();
