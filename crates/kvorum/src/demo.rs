@@ -408,8 +408,9 @@ impl Demo {
 
     /// Starts a majority of the members on empty disks. Both the result and the error are a line for the user.
     async fn lose_disks(&mut self) -> Result<String, String> {
-        // Without a backup, a majority of empty members could bootstrap a new cluster.
-        self.backup.require_verified().await?;
+        // Without a backup, this could erase the only copy, and the empty members could bootstrap a new cluster.
+        let verified = self.backup.verify_now().await;
+        verified.map_err(|reason| format!("erased nothing: {reason}"))?;
         let count = self.members.len() as u16;
         let first_lost = count - count / 2;
         for n in first_lost..=count {

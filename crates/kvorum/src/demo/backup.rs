@@ -23,7 +23,6 @@ pub struct Backup {
     /// The settings of a member, which name the location.
     config: PathBuf,
     verifying: JoinSet<Result<(), String>>,
-    is_verified: bool,
 }
 
 impl Backup {
@@ -31,13 +30,12 @@ impl Backup {
         Backup {
             config: member.config.clone(),
             verifying: JoinSet::new(),
-            is_verified: false,
         }
     }
 
-    /// Verifies the backup once in the background, because `doctor` warns about it until then.
+    /// Verifies the backup in the background, unless that is under way. `doctor` warns until the first verification.
     pub fn start_verifying(&mut self) {
-        if !self.is_verified && self.verifying.is_empty() {
+        if self.verifying.is_empty() {
             self.verifying.spawn(verify(self.config.clone()));
         }
     }
@@ -49,16 +47,14 @@ impl Backup {
     /// Waits for the result of the running verification. Returns `None` at once if there is none.
     pub async fn verified(&mut self) -> Option<Result<(), String>> {
         let result = self.verifying.join_next().await?;
-        let result = result.expect("the verification neither panics nor is cancelled");
-        self.is_verified = result.is_ok();
-        Some(result)
+        Some(result.expect("the verification neither panics nor is cancelled"))
     }
 
-    /// Succeeds if the backup has been verified, or if that takes only a short time.
-    pub async fn require_verified(&mut self) -> Result<(), String> {
+    /// Succeeds if a verification passes within a short time. An earlier one does not count, because the backup may have broken since.
+    pub async fn verify_now(&mut self) -> Result<(), String> {
         self.start_verifying();
         match timeout(WAIT_TIMEOUT, self.verified()).await {
-            Ok(result) => result.unwrap_or(Ok(())),
+            Ok(result) => result.expect("a verification has been started"),
             Err(_) => Err(
                 "the backup is not verified yet; restart the members that are down, and try again".to_owned(),
             ),

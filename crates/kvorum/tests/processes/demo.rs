@@ -478,6 +478,25 @@ async fn a_demo_that_ends_after_the_loss_of_disks_starts_again_for_the_recovery(
 }
 
 #[tokio::test]
+async fn the_demo_erases_no_disk_after_its_verified_backup_is_lost() {
+    let _turn = turn().await;
+    let demo = Demo::start(&[]).await;
+    let lose_disks = async || post(&demo.console, "/demo/action", &json!({ "action": "lose-disks" })).await;
+    assert_eq!(lose_disks().await, (200, json!({})));
+    // Running members could write a new backup.
+    for n in 1..=3 {
+        demo.act("kill", n).await;
+    }
+    std::fs::remove_dir_all(demo.data.join("backup")).unwrap();
+    let witness = demo.data.join("node-3/witness");
+    std::fs::create_dir_all(&witness).unwrap();
+
+    let (_, refusal) = lose_disks().await;
+    assert!(refusal.to_string().contains("erased nothing"), "{refusal}");
+    assert!(witness.exists());
+}
+
+#[tokio::test]
 async fn a_demo_whose_input_is_closed_names_the_flag_for_that() {
     let _turn = turn().await;
     let told = run(&[
