@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use kvorum_mvcc::walk_for;
 use tokio::sync::oneshot;
 use tonic::Status;
 
@@ -62,6 +63,17 @@ impl FairQueue {
             work()
         })
         .await
+    }
+
+    /// Like [`FairQueue::run`], but the walks of `read` over the store end with this future. Otherwise a caller that times out and
+    /// retries would pile up walks.
+    pub async fn read<T: Send + 'static>(
+        &self,
+        read: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Status> {
+        let waiting = Arc::new(());
+        let caller = Arc::downgrade(&waiting);
+        self.run(move || walk_for(caller, read)).await
     }
 
     fn enter(&self, connection: usize) -> (Place, oneshot::Receiver<()>) {

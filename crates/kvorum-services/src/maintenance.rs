@@ -14,7 +14,6 @@ use crate::{Context, Streamed, requires_leader};
 use kvorum_api::audit::Subject;
 use kvorum_api::condition::{Check, Condition, Present};
 use kvorum_api::core::Core;
-use kvorum_api::core::access::reads::{blocking, state_status};
 use kvorum_api::grpc::patience::Patience;
 use kvorum_api::names::{alarm_type, minor_version, storage_version};
 use kvorum_api::rpc;
@@ -167,12 +166,9 @@ impl MaintenanceService {
     async fn hash_keyspace(&self, request: Request<pb::HashKvRequest>) -> Result<pb::HashKvResponse, Status> {
         let patience = Patience::of(&request);
         self.require_admin(&request).await?;
-        let (state, revision) = (self.0.handle.state().clone(), request.into_inner().revision);
-        let hashing = blocking(move || state.hash_kv(revision));
-        let seen = patience
-            .wait_for(&self.0, hashing)
-            .await??
-            .map_err(state_status)?;
+        let revision = request.into_inner().revision;
+        let hashing = self.0.reads.sorting(move |state| state.hash_kv(revision));
+        let seen = patience.wait_for(&self.0, hashing).await??;
         Ok(pb::HashKvResponse {
             header: Some(self.0.header(seen.revision)),
             hash: seen.answer.hash,
@@ -184,12 +180,8 @@ impl MaintenanceService {
     async fn hash_everything(&self, request: Request<pb::HashRequest>) -> Result<pb::HashResponse, Status> {
         let patience = Patience::of(&request);
         self.require_admin(&request).await?;
-        let state = self.0.handle.state().clone();
-        let hashing = blocking(move || state.hash());
-        let seen = patience
-            .wait_for(&self.0, hashing)
-            .await??
-            .map_err(state_status)?;
+        let hashing = self.0.reads.sorting(|state| state.hash());
+        let seen = patience.wait_for(&self.0, hashing).await??;
         Ok(pb::HashResponse {
             header: Some(self.0.header(seen.revision)),
             hash: seen.answer,
@@ -313,6 +305,7 @@ impl Maintenance for MaintenanceService {
         request: Request<pb::SnapshotRequest>,
     ) -> Result<Response<Self::SnapshotStream>, Status> {
         let requires_leader = requires_leader(request.metadata().as_ref());
+        let patience = Patience::of(&request);
         let open = async {
             let context = Context::of(&request, &self.0.handle)?;
             if !self.0.is_rescuer(&context)? {
@@ -323,7 +316,8 @@ impl Maintenance for MaintenanceService {
                 self.0.source_barrier(&context).await?;
             }
             let version = storage_version(&self.0.options.etcd.version);
-            stream(&**self.0.handle.state(), request.metadata(), version)
+            let opening = stream(&self.0, request.metadata(), version);
+            patience.wait_for(&self.0, opening).await?
         };
         self.0
             .streamed(rpc!("Maintenance/Snapshot"), requires_leader, open)

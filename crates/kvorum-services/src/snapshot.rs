@@ -14,6 +14,7 @@ use std::time::Duration;
 use aws_lc_rs::digest;
 use bytes::Bytes;
 use kvorum_api::activity::client_address;
+use kvorum_api::core::Core;
 use kvorum_api::replica::local::{LocalState, SnapshotFrames};
 use kvorum_etcd::{Error, Export};
 use kvorum_mvcc::exchange::Contents;
@@ -54,11 +55,12 @@ pub(crate) fn held_for_client(state: &dyn LocalState, what: &str) -> Option<Arc<
 
 /// Generates a snapshot on a blocking thread and returns it as a stream. Its format is the one in `metadata`. The default is
 /// etcd's, unless the members can still go back to a version that does not restore it.
-pub(crate) fn stream(
-    state: &dyn LocalState,
+pub(crate) async fn stream(
+    core: &Core,
     metadata: &MetadataMap,
     version: String,
 ) -> Result<SnapshotStream, Status> {
+    let state = &**core.handle.state();
     let is_etcds = match metadata.get(SNAPSHOT_FORMAT).map(|format| format.as_bytes()) {
         None => state.cluster().has_etcd_snapshots(),
         Some(b"etcd") => true,
@@ -68,6 +70,11 @@ pub(crate) fn stream(
                 "kvorum: {SNAPSHOT_FORMAT} must be etcd or kvorum"
             )));
         }
+    };
+    // The wait comes before the view, which keeps the store from freeing space.
+    let place_to_sort = match is_etcds {
+        true => Some(core.reads.place_to_sort().await),
+        false => None,
     };
     let held = held_for_client(state, "a snapshot download");
     let state = held.as_deref().unwrap_or(state);
@@ -80,7 +87,7 @@ pub(crate) fn stream(
         runtime: Handle::current(),
     };
     tokio::task::spawn_blocking(move || {
-        if let Err(error) = feed(source, &blobs) {
+        if let Err(error) = feed(source, place_to_sort, &blobs) {
             let status = Status::unavailable(format!("kvorum: the snapshot was interrupted: {error}; retry"));
             // Ignores a failed send: the client has disconnected.
             let _ = blobs.messages.blocking_send(Err(status));
@@ -89,10 +96,12 @@ pub(crate) fn stream(
     Ok(ReceiverStream::new(receiver))
 }
 
-fn feed(source: Source, blobs: &Blobs) -> Result<(), Error> {
+fn feed(source: Source, place_to_sort: Option<impl Send>, blobs: &Blobs) -> Result<(), Error> {
     match source {
         Source::Etcd(contents) => {
             let export = Export::plan(contents, &mut |_, _| !blobs.messages.is_closed())?;
+            // A slow download must not hold up other sorts.
+            drop(place_to_sort);
             blobs.send_written(export.bytes(), |out| export.write(out))
         }
         Source::Own(mut frames) => {

@@ -1,5 +1,8 @@
 //! etcd's Maintenance service.
 
+use std::time::{Duration, Instant};
+
+use kvorum_proto::SNAPSHOT_FORMAT;
 use kvorum_proto::etcdserverpb::alarm_request::AlarmAction;
 use kvorum_proto::etcdserverpb::downgrade_request::DowngradeAction;
 use kvorum_proto::etcdserverpb::kv_client::KvClient;
@@ -8,7 +11,9 @@ use kvorum_proto::etcdserverpb::{self as etcd, AlarmType};
 use kvorum_server::handle::StoreMetrics;
 use kvorum_server::operations::Quota;
 use sha2::{Digest, Sha256};
-use tonic::Code;
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+use tonic::{Code, Request};
 
 use crate::etcd_kv::put;
 use crate::replica::{MEMBER, OTHER, Server, Setting, wait_until};
@@ -291,6 +296,76 @@ async fn a_snapshot_says_what_is_to_come_and_ends_with_its_hash() {
     assert_eq!(digest[..], Sha256::digest(&bytes)[..]);
     assert!(bytes.starts_with(b"kvSH"));
     assert_eq!(bytes.len() % 512, 0, "etcdctl takes no other length for whole");
+}
+
+/// A server whose memory suffices for one sort, and whose snapshot exceeds all buffers on the way to a client.
+async fn with_room_for_one_sort() -> Server {
+    let server = Server::with(Setting {
+        range_bytes_max: 32 << 20,
+        ..Setting::default()
+    });
+    let mut kv = KvClient::new(server.channel().await);
+    for n in 0..8 {
+        kv.put(put(format!("k{n}"), vec![n; 1 << 20])).await.unwrap();
+    }
+    server
+}
+
+fn snapshot_in(format: &str) -> Request<etcd::SnapshotRequest> {
+    let mut request = Request::new(etcd::SnapshotRequest {});
+    request
+        .metadata_mut()
+        .insert(SNAPSHOT_FORMAT, format.parse().unwrap());
+    request
+}
+
+#[tokio::test]
+async fn hashes_and_snapshots_wait_for_another_sort_but_not_for_a_download() {
+    let server = with_room_for_one_sort().await;
+    let client = async || MaintenanceClient::new(server.channel().await);
+    let hash_kv = async || client().await.hash_kv(etcd::HashKvRequest::default()).await;
+    let hash = async || client().await.hash(etcd::HashRequest {}).await;
+    let snapshot = async |format| client().await.snapshot(snapshot_in(format)).await;
+
+    let other_sort = server.core.reads.place_to_sort().await;
+    snapshot("kvorum").await.unwrap();
+    tokio::select! {
+        result = hash_kv() => panic!("{result:?}"),
+        result = hash() => panic!("{result:?}"),
+        result = snapshot("etcd") => panic!("{result:?}"),
+        () = tokio::time::sleep(Duration::from_millis(300)) => drop(other_sort),
+    }
+
+    let later = async {
+        let _unread = snapshot("etcd").await.unwrap();
+        hash_kv().await.unwrap();
+        hash().await.unwrap();
+    };
+    timeout(Duration::from_secs(60), later).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_hash_stops_when_its_caller_gives_up() {
+    let server = Server::start();
+    KvClient::new(server.channel().await)
+        .put(put("a", "1"))
+        .await
+        .unwrap();
+    let (begin, begun) = oneshot::channel();
+    let (end, was_stopped) = oneshot::channel();
+    let long_hash = server.core.reads.sorting(|state| {
+        begin.send(()).unwrap();
+        let deadline = Instant::now() + Duration::from_secs(30);
+        let mut hashes =
+            std::iter::repeat_with(|| state.hash_kv(0)).take_while(|_| Instant::now() < deadline);
+        end.send(hashes.any(|hash| hash.is_err())).unwrap();
+        Ok(())
+    });
+    tokio::select! {
+        result = long_hash => panic!("{result:?}"),
+        _ = begun => {}
+    }
+    assert!(was_stopped.await.unwrap());
 }
 
 #[tokio::test]

@@ -126,7 +126,8 @@ impl List {
         );
         let measured = rest
             .reads
-            .on_thread(move || size.with_rest(&*state, cursor, measure));
+            .threads
+            .read(move || size.with_rest(&*state, cursor, measure));
         measured.await?.map_err(state_status)
     }
 

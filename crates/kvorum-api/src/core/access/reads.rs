@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use kvorum_model::{KeyValue, RangeRequest, RangeResponse, ResponseOp, SortTarget, TxnRequest, TxnResponse};
-use kvorum_mvcc::{Listing, Reserve, StoreError, walk_at_most, walk_for};
+use kvorum_mvcc::{Listing, Reserve, StoreError, walk_at_most};
 use kvorum_proto::Reason;
 use tonic::{Code, Status};
 
@@ -39,6 +39,10 @@ const LARGE_RECORD_BYTES: usize = 64 * 1024;
 /// as its largest value. The number of such reads follows from the budget for responses, within these bounds.
 const LONG_READ_BYTES: usize = 16 << 20;
 const LONG_READS: (usize, usize) = (2, 16);
+/// A hash or a snapshot in etcd's format sorts all versions, with up to 50 MiB that it does not reserve. One sort may run for
+/// so many bytes of the budget for responses, within these bounds.
+const BUDGET_BYTES_PER_SORT: usize = 128 << 20;
+const SORTS: (usize, usize) = (1, 8);
 /// For each thread of the long reads, this many new lists may hold memory or wait for it.
 const NEW_LISTS_PER_THREAD: usize = 4;
 /// Number of blocking threads that only the permission checks of lease renewals use.
@@ -53,7 +57,8 @@ thread_local! {
 pub struct Reads {
     handle: ReplicaHandle,
     memory: ClientMemory,
-    threads: FairQueue,
+    pub(super) threads: FairQueue,
+    sorts: FairQueue,
     pub(super) new_lists: FairQueue,
     pub(super) renewal_threads: FairQueue,
     pub(in crate::core) large_revocations: FairQueue,
@@ -87,10 +92,12 @@ impl Reads {
     /// [`ClientMemory`] follow from its size.
     pub fn new(handle: ReplicaHandle, budget: Budget) -> Self {
         let threads = (budget.max() / LONG_READ_BYTES).clamp(LONG_READS.0, LONG_READS.1);
+        let sorts = (budget.max() / BUDGET_BYTES_PER_SORT).clamp(SORTS.0, SORTS.1);
         Reads {
             handle,
             memory: ClientMemory::new(budget),
             threads: FairQueue::new(threads),
+            sorts: FairQueue::new(sorts),
             new_lists: FairQueue::new(NEW_LISTS_PER_THREAD * threads),
             renewal_threads: FairQueue::new(RENEWAL_THREADS),
             large_revocations: FairQueue::new(1),
@@ -191,7 +198,27 @@ impl Reads {
         read: impl FnOnce(&dyn LocalState) -> Result<T, StateError> + Send + 'static,
     ) -> Result<T, Status> {
         let state = self.handle.state().clone();
-        self.on_thread(move || read(&*state)).await?.map_err(state_status)
+        self.threads
+            .read(move || read(&*state))
+            .await?
+            .map_err(state_status)
+    }
+
+    /// Runs a read that sorts all versions on a blocking thread. Such reads can take minutes, so they have a queue of their own.
+    pub async fn sorting<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&dyn LocalState) -> Result<T, StateError> + Send + 'static,
+    ) -> Result<T, Status> {
+        let state = self.handle.state().clone();
+        self.sorts
+            .read(move || read(&*state))
+            .await?
+            .map_err(state_status)
+    }
+
+    /// Waits in the queue of [`Self::sorting`]. The caller may sort until it drops the result.
+    pub async fn place_to_sort(&self) -> impl Send + use<> {
+        self.sorts.place().await
     }
 
     /// Runs `work` on a blocking thread, as one of a limited number of long reads.
@@ -234,15 +261,12 @@ impl Reads {
             } else {
                 may_be_short = false;
                 let (state, budget) = (state.clone(), budget.clone());
-                // The walk ends with this future. Otherwise a caller that times out and retries would pile up walks.
-                let waiting = Arc::new(());
-                let caller = Arc::downgrade(&waiting);
                 let work = move || {
-                    let run = || growing(|reserve| read(&*state, reserve), bytes_of, &budget, reserved);
-                    (walk_for(caller, run), read)
+                    let attempt = growing(|reserve| read(&*state, reserve), bytes_of, &budget, reserved);
+                    (attempt, read)
                 };
                 // Boxed, so that the future of a short read stays small.
-                (attempt, read) = Box::pin(self.on_thread(work)).await?;
+                (attempt, read) = Box::pin(self.threads.read(work)).await?;
             }
             let bytes = match attempt {
                 Attempt::Done(answered) => return answered.map_err(state_status),
