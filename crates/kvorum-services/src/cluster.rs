@@ -28,6 +28,12 @@ const PUBLISH_POLL: Duration = Duration::from_millis(5);
 /// How many times this member checks whether it has applied a membership change before it stops waiting.
 const PUBLISH_POLLS: u32 = 100;
 
+/// Whether the member list has the client URLs of a member. An initial member is listed by name before it first starts.
+pub(crate) fn has_published(cluster: &ClusterState, id: u64) -> bool {
+    let record = cluster.members.get(&id);
+    record.is_some_and(|record| !record.client_urls.is_empty())
+}
+
 /// The gRPC service `etcdserverpb.Cluster`.
 #[derive(Clone, Debug)]
 pub struct ClusterService(Core);
@@ -104,9 +110,7 @@ impl ClusterService {
     /// they are there, or until a timeout.
     async fn wait_for_own_record(&self) {
         let own = self.0.handle.identity().member_id;
-        let is_named = |record: &MemberRecord| !record.name.is_empty();
-        self.members_once(|_, cluster| cluster.members.get(&own).is_some_and(is_named))
-            .await;
+        self.members_once(|_, cluster| has_published(cluster, own)).await;
     }
 
     async fn list(&self, request: Request<pb::MemberListRequest>) -> Result<pb::MemberListResponse, Status> {

@@ -11,6 +11,7 @@ use kvorum_proto::{EtcdError, Outcome, Reason, current, refused, status_of};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Response, Status};
 
+use crate::cluster::has_published;
 use crate::etcd_kv::holding;
 use crate::relay::relayed;
 use crate::{Context, Streamed, requires_leader};
@@ -477,6 +478,9 @@ impl Kvorum for KvorumService {
             let status = match request.get_ref().linearizable {
                 true => {
                     self.0.barrier(&context).await?;
+                    // A new member serves a moment before the list has its URLs, by which commands such as `defrag` reach it.
+                    self.status_once(|status| has_published(&status.cluster, status.id))
+                        .await;
                     self.status_now().await
                 }
                 false => self.0.handle.status(),

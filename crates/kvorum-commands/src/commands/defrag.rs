@@ -24,8 +24,24 @@ pub fn run(args: DefragArgs) -> Result<(), Failure> {
 
 pub(crate) async fn execute(args: DefragArgs) -> Result<(), Failure> {
     let members = args.client.client(LONG_TIMEOUT)?.members().await?.members;
+    // A member publishes its URLs when it first starts.
+    let (started, unstarted): (Vec<_>, Vec<_>) =
+        members.iter().partition(|member| !member.client_urls.is_empty());
+    if started.is_empty() {
+        return Err(Failure::error(
+            "no member has published its client URL yet; try again when the cluster has started",
+        ));
+    }
+    for member in unstarted {
+        let name = match member.name.as_str() {
+            "" => id(member.id),
+            name => name.to_owned(),
+        };
+        eprintln!("warning: skipping member {name}, because it has not started");
+    }
+
     let (mut out, mut failed) = (Output::start(), false);
-    for member in members.iter().filter(|member| !member.client_urls.is_empty()) {
+    for member in started {
         let arguments = ClientArgs {
             endpoints: member.client_urls.clone(),
             ..args.client.clone()

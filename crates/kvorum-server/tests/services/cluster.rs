@@ -1,13 +1,15 @@
 //! etcd's Cluster service.
 
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use kvorum_node::AdminError;
 use kvorum_proto::Outcome;
 use kvorum_proto::etcdserverpb::cluster_client::ClusterClient;
 use kvorum_proto::etcdserverpb::{self as etcd};
-use kvorum_proto::kvorum::v1::PeerChangeResponse;
+use kvorum_proto::kvorum::v1::kvorum_client::KvorumClient;
 use kvorum_proto::kvorum::v1::peer_change_request::Change;
+use kvorum_proto::kvorum::v1::{MembersRequest, PeerChangeResponse};
 use tonic::{Code, Status};
 
 use crate::replica::{MEMBER, OTHER, Server, Setting, wait_until};
@@ -69,6 +71,24 @@ async fn removed_member_is_not_listed_while_its_removal_is_incomplete_here() {
         .map(|member| member.id)
         .collect();
     assert!(ids.contains(&MEMBER) && !ids.contains(&77), "{ids:?}");
+}
+
+#[tokio::test]
+async fn new_member_lists_itself_only_once_it_has_published_its_urls() {
+    let server = Server::start();
+    let mut client = KvorumClient::new(server.channel().await);
+    server.publish(|status| drop(Arc::make_mut(&mut status.cluster).members.remove(&MEMBER)));
+
+    let publish = async {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+        server.publish(|_| {});
+    };
+    let (listed, ()) = tokio::join!(client.members(MembersRequest { linearizable: true }), publish);
+    let members = listed.unwrap().into_inner().members;
+    assert!(
+        members.iter().all(|member| !member.client_urls.is_empty()),
+        "{members:?}"
+    );
 }
 
 #[tokio::test]

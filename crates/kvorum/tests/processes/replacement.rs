@@ -3,7 +3,7 @@
 use kvorum_client::proto::v1::Suffrage;
 
 use crate::cluster::{Cluster, Member, PATIENCE, client, turn};
-use crate::program::{eventually, run};
+use crate::program::{eventually, run, try_run};
 
 /// Little memory and little log, so that a few megabytes of writes leave the log's beginning behind.
 pub const SETTINGS: [&str; 4] = ["--memtable-bytes", "1MiB", "--log-bytes-max", "2MiB"];
@@ -94,6 +94,14 @@ async fn a_founder_that_never_said_its_name_is_replaced_by_it() {
     let mut cluster = Cluster::of(members, dir, turn);
     cluster.leader().await;
     let endpoints = cluster.endpoints(0)[..2].join(",");
+    for member in &cluster.members[..2] {
+        member.wait_for_log("published local member").await;
+    }
+    let defrag = try_run(&["defrag", "--endpoints", &endpoints]).await;
+    assert_eq!(defrag.code, Some(0), "{defrag:?}");
+    assert_eq!(defrag.stdout.matches(": done").count(), 2, "{defrag:?}");
+    assert_eq!(defrag.stderr.matches("has not started").count(), 1, "{defrag:?}");
+
     run(&["member", "replace", "n3", "--endpoints", &endpoints]).await;
     let command = cluster.members[2].command(&["--join"]);
     cluster.members[2].start_as(command);
