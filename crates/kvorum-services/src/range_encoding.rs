@@ -1,5 +1,6 @@
 //! Encodes a large `RangeResponse` in pieces, so that its records are never in memory twice.
 
+use bytes::Bytes;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use kvorum_api::core::Core;
 use kvorum_api::core::access::list::{List, Part};
@@ -15,9 +16,11 @@ use tonic::{Response, Status};
 
 use crate::etcd_kv::holding;
 use crate::range_stream::RangeStream;
-use crate::watch_encoding::begin_field;
+use crate::watch_encoding::{begin_field, begin_record};
 
-/// Target size of one piece of a large response, in bytes. Records are never split, so a piece can be larger.
+/// The field number of the records in `RangeResponse`.
+const KVS: u32 = 2;
+/// Target size of one piece of a large response, in bytes. Only values above this size are split, so a piece can be twice as large.
 const PIECE_BYTES: usize = 128 * 1024;
 
 /// Size of a record in an encoded `RangeResponse`, in bytes.
@@ -33,7 +36,9 @@ fn measure(key_bytes: usize, metadata: &Metadata) -> usize {
 /// The response for a list whose first part is the whole answer.
 pub(crate) fn whole(core: &Core, Part { seen, held }: Part) -> Response<Encoded> {
     let response = range_response(seen.answer, core.header(seen.revision));
-    let encoded = match fitting(&response.kvs) == response.kvs.len() {
+    let is_one_piece =
+        fitting(&response.kvs) == response.kvs.len() && !response.kvs.last().is_some_and(is_large);
+    let encoded = match is_one_piece {
         true => Encoded::whole(response),
         false => Encoded::in_pieces(response.encoded_len(), pieces(response)),
     };
@@ -94,6 +99,10 @@ fn memory_of(kv: &KeyValue) -> usize {
     size_of::<KeyValue>() + kv.key.len() + kv.value.len()
 }
 
+fn is_large(kv: &KeyValue) -> bool {
+    kv.value.len() > PIECE_BYTES
+}
+
 /// The number of records in the next piece of the response: just enough to reach [`PIECE_BYTES`], or all that remain.
 fn fitting(records: &[KeyValue]) -> usize {
     let mut bytes = 0;
@@ -116,7 +125,19 @@ fn pieces(mut response: RangeResponse) -> impl Iterator<Item = Vec<u8>> {
             ..RangeResponse::default()
         })
     });
-    parts.chain([response]).map(|part| part.encode_to_vec())
+    parts.chain([response]).flat_map(encode)
+}
+
+/// Encodes a partial message, in which only the last value can be large. The connection would copy a piece of that size once more.
+fn encode(mut part: RangeResponse) -> impl Iterator<Item = Vec<u8>> {
+    let large = part.kvs.pop_if(|kv| is_large(kv));
+    let mut head = part.encode_to_vec();
+    let mut value = large.map_or_else(Bytes::new, |kv| begin_record(KVS, kv, &mut head));
+    let rest = std::iter::from_fn(move || {
+        let bytes = value.len().min(PIECE_BYTES);
+        (bytes > 0).then(|| value.split_to(bytes).to_vec())
+    });
+    std::iter::once(head).chain(rest)
 }
 
 #[cfg(test)]
@@ -139,6 +160,35 @@ mod tests {
         let pieces: Vec<_> = pieces(response.clone()).collect();
         assert!(pieces.iter().all(|piece| piece.len() < 2 * PIECE_BYTES));
         assert!(pieces.concat() == response.encode_to_vec());
+    }
+
+    #[test]
+    fn large_values_are_split_and_decode_as_they_were() {
+        let record = |value_bytes: usize| KeyValue {
+            key: "key".into(),
+            value: (0..value_bytes).map(|at| (at % 251) as u8).collect(),
+            lease: 7,
+            ..Default::default()
+        };
+        let sizes = [
+            5 * PIECE_BYTES,
+            10,
+            PIECE_BYTES + 1,
+            PIECE_BYTES,
+            0,
+            3 * PIECE_BYTES - 1,
+        ];
+        let response = RangeResponse {
+            header: Some(Default::default()),
+            kvs: sizes.map(record).into(),
+            more: true,
+            count: 70,
+        };
+        let pieces: Vec<_> = pieces(response.clone()).collect();
+        assert!(pieces.iter().all(|piece| piece.len() < 2 * PIECE_BYTES));
+        let whole = pieces.concat();
+        assert_eq!(whole.len(), response.encoded_len());
+        assert!(RangeResponse::decode(&whole[..]).unwrap() == response);
     }
 
     #[test]

@@ -5,7 +5,7 @@ use bytes::{Buf, Bytes};
 use kvorum_api::grpc::unary::Encoded;
 use kvorum_api::memory::PIECE_BYTES;
 use kvorum_proto::etcdserverpb::WatchResponse;
-use kvorum_proto::mvccpb::Event;
+use kvorum_proto::mvccpb::{Event, KeyValue};
 use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint};
 use tokio::sync::Semaphore;
@@ -71,18 +71,24 @@ fn segments(mut event: Event) -> Vec<Bytes> {
     let records = [(KV, event.kv.take()), (PREV_KV, event.prev_kv.take())];
     let mut segments = vec![event.encode_to_vec().into()];
     for (field, kv) in records {
-        let Some(mut kv) = kv else { continue };
+        let Some(kv) = kv else { continue };
         let mut head = Vec::new();
-        begin_field(field, kv.encoded_len(), &mut head);
-        let value = std::mem::take(&mut kv.value);
-        kv.encode_raw(&mut head);
-        if !value.is_empty() {
-            begin_field(VALUE, value.len(), &mut head);
-        }
+        let value = begin_record(field, kv, &mut head);
         segments.extend([head.into(), value]);
     }
     segments.reverse();
     segments
+}
+
+/// Encodes a record up to the bytes of its value, and returns those.
+pub(crate) fn begin_record(field: u32, mut kv: KeyValue, out: &mut Vec<u8>) -> Bytes {
+    begin_field(field, kv.encoded_len(), out);
+    let value = std::mem::take(&mut kv.value);
+    kv.encode_raw(out);
+    if !value.is_empty() {
+        begin_field(VALUE, value.len(), out);
+    }
+    value
 }
 
 pub(crate) fn begin_field(field: u32, length: usize, out: &mut Vec<u8>) {
