@@ -275,6 +275,7 @@ impl Raft {
             && self.is_up_to_date(last)
             && !self.refuses_elections(from, false)
             && !self.precedes(from, last);
+        self.note_pre_candidate(asked, last);
         self.send(
             from,
             MessageBody::PreVoteReply {

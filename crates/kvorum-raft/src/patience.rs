@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 
 use crate::message::{Message, MessageBody};
 use crate::raft::Raft;
-use crate::types::{LogId, MemberId, Micros, Seq, Term};
+use crate::types::{HardState, LogId, MemberId, Micros, Seq, Term};
 
 /// The most election timeouts that one election may last.
 const TIMEOUTS_MAX: u64 = 8;
@@ -32,7 +32,7 @@ pub(crate) struct Patience {
     passed: u64,
     /// Whether another candidate of this term should begin the next election (EL21).
     has_better_rival: bool,
-    /// Whether this member has no vote in the running election, because its candidate has an older log (EL22).
+    /// Whether this member has no vote in the running election, and one with an older log campaigns (EL22).
     has_stale_candidate: bool,
 }
 
@@ -128,6 +128,14 @@ impl Raft {
         let goes_first = vote == me && (self.log.last(), Reverse(me)) > (last, Reverse(candidate));
         if is_split && !goes_first {
             self.patience.has_better_rival = true;
+        }
+    }
+
+    /// EL22: a member that asks for pre-votes for the next term has given up this one. With an older log, it may never win.
+    pub(crate) fn note_pre_candidate(&mut self, asked: Term, last: LogId) {
+        let HardState { term, vote } = self.hard_state;
+        if self.patience.term != 0 && vote == 0 && asked > term && last < self.log.last() {
+            self.patience.has_stale_candidate = true;
         }
     }
 

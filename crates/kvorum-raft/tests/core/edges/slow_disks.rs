@@ -258,6 +258,33 @@ fn el22_a_member_does_not_wait_for_a_candidate_with_an_older_log() {
 }
 
 #[test]
+fn el22_a_stall_of_the_disk_does_not_leave_the_election_to_a_member_that_cannot_win() {
+    for seed in 0..kvorum_testkit::scaled(6) {
+        let mut slow = SlowCluster::new(&[0; 3], true, seed);
+        slow.leave_behind(3);
+
+        // Member 3 learns of term 3 from member 2, which crashes before it has written that term.
+        slow.sync_ms[1] = 1_000_000;
+        slow.kill_leader();
+        assert_eq!(slow.elect_within(5000), None);
+        slow.cluster.crash(2, 0);
+        slow.cluster.restart(2).unwrap();
+        slow.batches.clear();
+        assert_eq!((slow.term_of(2), slow.term_of(3)), (2, 3));
+
+        // It learns the term from the refusal of its pre-vote, and only that write takes two seconds.
+        slow.sync_ms[1] = 1000;
+        let has_learned = (0..2100).any(|_| {
+            slow.pass_millisecond();
+            slow.term_of(2) == 3
+        });
+        assert!(has_learned, "seed {seed}");
+        slow.sync_ms[1] = 0;
+        assert!(slow.elect_within(2000 + 2100).is_some(), "seed {seed}");
+    }
+}
+
+#[test]
 fn tr5_a_full_leader_tries_another_successor_after_one_has_failed() {
     for seed in 0..kvorum_testkit::scaled(2) {
         // Member 2 always catches up first, but it cannot receive the votes of the slow members.
