@@ -52,6 +52,10 @@ const STATUS_TIMEOUT: Duration = Duration::from_millis(400);
 const FIRST_STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time limit for the election of the first leader.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time limit for the responses of members that were restarted for a recovery.
+const RESTART_TIMEOUT: Duration = Duration::from_secs(10);
+/// The pause between two rounds of requests to members that start.
+const START_POLL: Duration = Duration::from_millis(50);
 /// Time after which members that have not stopped are killed. It is longer than their drain timeout.
 const STOP_TIMEOUT: Duration = Duration::from_secs(12);
 /// A longer line at the prompt counts as several.
@@ -437,7 +441,22 @@ impl Demo {
         }
         self.probing = JoinSet::new();
         self.console.show_pause(None);
+        self.wait_for_restarts().await;
         Ok(text)
+    }
+
+    /// A recovery that began before its member was up would take that member's directory, and the member would end.
+    async fn wait_for_restarts(&mut self) {
+        let deadline = Instant::now() + RESTART_TIMEOUT;
+        while Instant::now() < deadline {
+            let statuses = self.ask(FIRST_STATUS_TIMEOUT).await;
+            let mut members = self.members.iter().zip(statuses);
+            if members.all(|(member, status)| status.is_some() || member.is_empty) {
+                break;
+            }
+            sleep(START_POLL).await;
+        }
+        self.show_states();
     }
 
     fn state(&self, member: &Member) -> State {
@@ -519,7 +538,7 @@ impl Demo {
                     lines.join("\n")
                 )));
             }
-            sleep(Duration::from_millis(50)).await;
+            sleep(START_POLL).await;
         }
     }
 
@@ -577,9 +596,9 @@ impl Demo {
         let mut answers = answers.into_iter();
         let status_of = |member: &mut Member| {
             let status = is_asked(member).then(|| answers.next())??.status;
-            // An empty member stays so while it is silent.
-            member.is_empty =
-                (status.as_ref()).is_err_and(|error| member.is_empty || backup::awaits_recovery(error));
+            // An empty member stays so while it is silent. A member with data also suggests a recovery if it lacks a quorum.
+            let says_so = |error| backup::awaits_recovery(error) && !member.has_data();
+            member.is_empty = (status.as_ref()).is_err_and(|error| member.is_empty || says_so(error));
             status.ok()
         };
         self.members.iter_mut().map(status_of).collect()

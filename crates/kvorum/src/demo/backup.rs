@@ -94,7 +94,7 @@ async fn verify(config: PathBuf) -> Result<(), String> {
     Err(cannot(reason.unwrap_or(errors.trim())))
 }
 
-/// Whether this error of a status request comes from a member that has no data, and waits.
+/// Whether this error of a status request comes from a member that suggests a recovery.
 pub fn awaits_recovery(error: &Error) -> bool {
     matches!(error, Error::Unavailable { message } if message.contains("`kvorum recover`"))
 }

@@ -111,8 +111,14 @@ impl Member {
             .kill_on_drop(true)
             .spawn();
         self.is_paused = false;
+        self.is_empty = false;
         self.process = Some(process.map_err(|error| self.cannot("start a process", &error))?);
         Ok(())
+    }
+
+    /// Whether its data directory belongs to a cluster.
+    pub fn has_data(&self) -> bool {
+        self.data_dir.join("identity").exists()
     }
 
     /// Deletes the data directory of a member that does not run.

@@ -478,6 +478,19 @@ async fn a_demo_that_ends_after_the_loss_of_disks_starts_again_for_the_recovery(
 }
 
 #[tokio::test]
+async fn the_members_are_up_when_disks_are_lost_and_the_survivor_is_not_called_empty() {
+    let _turn = turn().await;
+    let demo = Demo::start(&[]).await;
+    demo.put(1, "key").await;
+    demo.act("kill", 1).await;
+    let lost = post(&demo.console, "/demo/action", &json!({ "action": "lose-disks" })).await;
+    assert_eq!(lost, (200, json!({})));
+    for (n, state) in [(1, "running"), (2, "empty"), (3, "empty")] {
+        assert_eq!(demo.state(n).await, state, "node-{n}");
+    }
+}
+
+#[tokio::test]
 async fn the_demo_erases_no_disk_after_its_verified_backup_is_lost() {
     let _turn = turn().await;
     let demo = Demo::start(&[]).await;
