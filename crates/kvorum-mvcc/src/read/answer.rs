@@ -5,15 +5,19 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use kvorum_model::{
-    Compare, CompareResult, CompareTarget, KeyValue, RangeRequest, RangeResponse, SortOrder, SortTarget,
+    Compare, CompareResult, CompareTarget, KeyValue, RangeRequest, RangeResponse, Revision, SortOrder,
+    SortTarget,
 };
 
 use super::{ReadError, Reserve, Source, check_bounds, check_revision, kv_bytes};
+use crate::layout::corrupt;
 
 /// Records kept beyond twice the limit before a sorted answer is trimmed.
 const TRIM_RECORDS: usize = 1024;
 /// An answer is measured when it meets a record above this size. For smaller records, that would cost more than it saves.
 const MEASURED_RECORD_BYTES: usize = 1024;
+/// Searching for one value costs about as much as reading so many in key order.
+const RECORDS_PER_SEARCH: u64 = if cfg!(test) { 2 } else { 16 };
 
 /// Answers a read. An answer that would hold more bytes than `reserve` returns is refused.
 pub(crate) fn answer_range(
@@ -26,6 +30,9 @@ pub(crate) fn answer_range(
     if request.range.is_point() {
         let found = source.point(&request.range.key, at)?;
         return finish(request, i64::from(found.is_some()), found.into_iter().collect());
+    }
+    if chooses_few(source, request, at) {
+        return choose_then_read(source, request, at, reserve);
     }
     let limit = usize::try_from(request.limit).unwrap_or(0);
     let push_down = takes_first(request);
@@ -99,6 +106,44 @@ pub(crate) fn answer_range(
         return Err(ReadError::TooLarge { bytes_max });
     }
     finish(request, counted.unwrap_or(count), kvs)
+}
+
+/// Returns true if the request keeps a small part of a range, and the index has all that decides which part.
+fn chooses_few(source: &impl Source, request: &RangeRequest, at: Option<Revision>) -> bool {
+    let returns_values = !request.keys_only && !request.count_only;
+    let is_small_part = |count| request.limit.unsigned_abs() <= count / RECORDS_PER_SEARCH;
+    returns_values
+        && request.limit > 0
+        && !takes_first(request)
+        && request.sort_target != SortTarget::Value
+        && source.count(&request.range, at).is_some_and(is_small_part)
+}
+
+/// Sorts and filters the records without their values, and then reads only those that remain.
+fn choose_then_read(
+    source: &impl Source,
+    request: &RangeRequest,
+    at: Option<Revision>,
+    reserve: &Reserve<'_>,
+) -> Result<RangeResponse, ReadError> {
+    let keys = RangeRequest {
+        keys_only: true,
+        ..request.clone()
+    };
+    let mut response = answer_range(source, &keys, reserve)?;
+    let (mut bytes, mut bytes_max) = (0, 0);
+    for kv in &mut response.kvs {
+        let record = source.point(&kv.key, at)?;
+        *kv = record.ok_or_else(|| corrupt("a live key has no record"))?;
+        bytes += kv_bytes(kv);
+        if bytes > bytes_max {
+            bytes_max = reserve(bytes);
+        }
+        if bytes > bytes_max {
+            return Err(ReadError::TooLarge { bytes_max });
+        }
+    }
+    Ok(response)
 }
 
 /// Filters (of a point read), sorts, cuts and strips.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use kvorum_model::{
-    Compare, CompareResult, CompareTarget, KeyRange, RangeRequest, Reply, SortOrder, TxnRequest,
+    Compare, CompareResult, CompareTarget, KeyRange, RangeRequest, Reply, SortOrder, SortTarget, TxnRequest,
 };
 use kvorum_store::Store;
 
@@ -167,6 +167,47 @@ fn a_page_in_explicit_key_order_reads_only_the_page() {
     };
     let page = crate::walk_at_most(10, || view.range(&request)).unwrap();
     assert_eq!((page.kvs.len(), page.more, page.count), (3, true, 100));
+}
+
+#[test]
+fn a_sorted_or_filtered_page_reads_only_the_values_that_it_returns() {
+    let mut machine = filled(true);
+    let value = |n: u64| format!("{n:01000}");
+    let large = (101..201).map(|index| entry(index, put(&format!("large/{}", 300 - index), &value(index))));
+    machine.apply(&large.collect::<Vec<_>>()).unwrap();
+    let page = RangeRequest {
+        range: KeyRange::prefix(b"large/"),
+        limit: 2,
+        ..RangeRequest::default()
+    };
+    let sorted = |sort_target, sort_order| RangeRequest {
+        sort_target,
+        sort_order,
+        ..page.clone()
+    };
+    let filtered = RangeRequest {
+        max_mod_revision: machine.revision() - 10,
+        ..page.clone()
+    };
+    let (view, disk) = (machine.reader().view(), machine.store().2.clone());
+    for (request, expected) in [
+        (sorted(SortTarget::Key, SortOrder::Descend), [101, 102]),
+        (sorted(SortTarget::Mod, SortOrder::Descend), [200, 199]),
+        (filtered, [190, 189]),
+    ] {
+        disk.values.store(0, Relaxed);
+        let answer = view.range_within(&request, 10_000).unwrap();
+        assert!(answer.kvs.iter().map(|kv| &kv.value).eq(&expected.map(value)));
+        assert_eq!((answer.count, answer.more), (100, true));
+        assert_eq!(disk.values.load(Relaxed), 2);
+    }
+
+    let oldest = RangeRequest {
+        limit: 20,
+        ..sorted(SortTarget::Create, SortOrder::Ascend)
+    };
+    let refusal = crate::ReadError::TooLarge { bytes_max: 10_000 };
+    assert_eq!(view.range_within(&oldest, 10_000), Err(refusal));
 }
 
 #[test]
