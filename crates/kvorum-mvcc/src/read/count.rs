@@ -13,7 +13,7 @@ use bytes::Bytes;
 use kvorum_model::{EventKind, KeyRange, Revision};
 use kvorum_store::{Store, StoreError, View, work};
 
-use super::{ReadView, scan_at};
+use super::{ReadView, Source, scan_at};
 use crate::layout::{Change, corrupt, data_key, history_key, is_live, read_change};
 
 /// A range that ends within so many records is counted by a walk, and is not remembered.
@@ -97,7 +97,10 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl<S: Store> ReadView<S> {
     /// The number of keys in a range at a retained revision. It may wait for another reader that counts the same range.
-    pub(super) fn count_without_index(&self, range: &KeyRange, at: Revision) -> Result<u64, StoreError> {
+    pub(super) fn count_keys(&self, range: &KeyRange, at: Revision) -> Result<u64, StoreError> {
+        if let Some(keys) = self.count(range, Some(at)) {
+            return Ok(keys);
+        }
         if let Some(keys) = self.count_if_short(range, at)? {
             return Ok(keys);
         }

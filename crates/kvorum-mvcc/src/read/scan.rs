@@ -41,12 +41,28 @@ impl Found {
                 drop_value(&mut kv);
                 Ok(kv)
             }
-            Found::Stored { key, record } => {
-                let (kv, _) = read_head(&key, &record)?.ok_or_else(not_live)?;
+            stored => {
+                let (key, metadata) = stored.metadata()?;
                 // The key may be a slice of a block of the store.
-                Ok(Metadata::of(&kv).without_value(Bytes::copy_from_slice(&kv.key)))
+                Ok(metadata.without_value(Bytes::copy_from_slice(&key)))
             }
         }
+    }
+
+    /// The key and the metadata. A value that has a file of its own is not read.
+    pub fn metadata(self) -> Result<(Bytes, Metadata), StoreError> {
+        let (value_bytes, kv) = match self {
+            Found::Known(kv) => (kv.value.len(), kv),
+            Found::Stored { key, record } => {
+                let (head, value_bytes) = read_head(&key, &record)?.ok_or_else(not_live)?;
+                (value_bytes, head)
+            }
+        };
+        let metadata = Metadata {
+            value_bytes,
+            ..Metadata::of(&kv)
+        };
+        Ok((kv.key, metadata))
     }
 }
 

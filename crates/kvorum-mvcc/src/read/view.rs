@@ -536,12 +536,7 @@ impl<S: Store> Source for ReadView<S> {
     }
 
     fn count_by_reading(&self, range: &KeyRange, at: Option<Revision>) -> Result<Option<u64>, StoreError> {
-        match self.count(range, at) {
-            None => self
-                .count_without_index(range, at.unwrap_or(self.revision()))
-                .map(Some),
-            indexed => Ok(indexed),
-        }
+        self.count_keys(range, at.unwrap_or(self.revision())).map(Some)
     }
 
     /// The index knows the sizes of the values that have not changed since `at`.

@@ -113,7 +113,7 @@ impl List {
         self.first
     }
 
-    /// Measures the whole answer. Without the index of live keys, or with filters, this reads all records.
+    /// Measures the whole answer. With filters, this reads all records.
     pub async fn size(&mut self, measure: Measure) -> Result<ListSize, Status> {
         let mut size = ListSize::default();
         size.add(&self.first.seen.answer, measure);

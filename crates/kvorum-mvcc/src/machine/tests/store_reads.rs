@@ -149,6 +149,33 @@ fn keys_are_listed_from_the_index_at_the_newest_revision() {
 }
 
 #[test]
+fn a_list_is_measured_without_the_index_and_reads_each_value_once() {
+    let mut machine = filled(false);
+    let value = "v".repeat(1000);
+    let large = (101..201).map(|index| entry(index, put(&format!("large/{index}"), &value)));
+    machine.apply(&large.collect::<Vec<_>>()).unwrap();
+    let (view, disk) = (machine.reader().view(), machine.store().2.clone());
+    assert_eq!(machine.reader().key_index_bytes(), None);
+
+    for (limit, records) in [(0, 100), (30, 30), (100, 100), (101, 100)] {
+        let request = RangeRequest {
+            range: KeyRange::prefix(b"large/"),
+            limit,
+            ..RangeRequest::default()
+        };
+        disk.values.store(0, Relaxed);
+        let listing = view.list(&request, |_, metadata| metadata.value_bytes);
+        let listing = listing.unwrap().expect("the heads of the records have the sizes");
+        assert_eq!(
+            (listing.bytes, listing.count, listing.more),
+            (1000 * records, 100, records < 100)
+        );
+        listing.read(|_| ControlFlow::Continue(())).unwrap();
+        assert_eq!(disk.values.load(Relaxed), records);
+    }
+}
+
+#[test]
 fn keys_without_values_keep_no_memory_of_the_store() {
     let machine = filled(false);
     let answer = machine.reader().view().range(&all_keys()).unwrap();
