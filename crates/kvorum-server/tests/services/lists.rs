@@ -176,6 +176,37 @@ async fn stalled_lists_are_ended_when_another_request_needs_their_memory() {
     wait_until("the memory is released", || server.budget.used() == 0).await;
 }
 
+async fn compact_present_revision(server: &Server) {
+    let mut kv = client(server).await;
+    let header = kv.put(put("other", "")).await.unwrap().into_inner().header;
+    let compaction = pb::CompactionRequest {
+        revision: header.unwrap().revision,
+        physical: false,
+    };
+    kv.compact(compaction).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_list_that_is_read_slowly_outlasts_a_compaction() {
+    let server = Server::start();
+    filled(&server, 1600, 15_000).await;
+    let UnreadRange(mut body) = unread_range(&server, Request::new(all())).await;
+    compact_present_revision(&server).await;
+
+    // At this rate, one of the larger parts takes longer than the shortest patience of a list.
+    let mut received = 0;
+    while received < 4_000_000 {
+        let data = body.frame().await.unwrap().unwrap().into_data().unwrap();
+        received += data.len();
+        tokio::time::sleep(Duration::from_micros(2 * data.len() as u64)).await;
+    }
+
+    let rest = body.collect().await.unwrap();
+    let status = Status::from_header_map(rest.trailers().unwrap()).unwrap();
+    assert_eq!(status.code(), Code::Ok, "{status}");
+    assert!(received + rest.to_bytes().len() > 1600 * 15_000);
+}
+
 #[tokio::test]
 async fn a_list_that_breaks_off_counts_as_failed() {
     let dir = tempfile::tempdir().unwrap();
@@ -189,7 +220,7 @@ async fn a_list_that_breaks_off_counts_as_failed() {
         audit: Audit::start(&options, "n7").unwrap(),
         ..small_budget()
     });
-    let mut kv = filled(&server, 1000, 15_000).await;
+    filled(&server, 1000, 15_000).await;
     let has_failed = |error: &str| {
         let text = std::fs::read_to_string(&path).unwrap();
         text.lines()
@@ -203,22 +234,9 @@ async fn a_list_that_breaks_off_counts_as_failed() {
     assert_eq!((handled("Canceled").await, handled("OK").await), (1, 0));
 
     // A list closes its view once the client has paused for a while. After that, a compaction ends the list.
-    for pause_s in [2, 10, 30] {
+    for pause_s in [7, 15, 30] {
         let mut list = unread_range(&server, Request::new(all())).await;
-        let revision = kv
-            .put(put("other", ""))
-            .await
-            .unwrap()
-            .into_inner()
-            .header
-            .unwrap()
-            .revision;
-        kv.compact(pb::CompactionRequest {
-            revision,
-            physical: false,
-        })
-        .await
-        .unwrap();
+        compact_present_revision(&server).await;
         tokio::time::sleep(Duration::from_secs(pause_s)).await;
         match list.message().await {
             Ok(whole) => assert_eq!(whole.unwrap().kvs.len(), 1000),

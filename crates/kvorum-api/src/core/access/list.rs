@@ -3,7 +3,7 @@
 //! - The first part fixes the revision. Every part carries it, and shows the keyspace at the requested revision.
 //! - The caller is identified once, so a token may expire on the way. Its permission is checked for each part.
 //! - While the client reads, a view of the store stays open, so a compaction does not disturb the list. A client that
-//!   pauses keeps no view open. Its list fails if its revision is compacted meanwhile.
+//!   stalls loses that view. Its list then fails if its revision is compacted.
 
 use std::collections::VecDeque;
 use std::pin::{Pin, pin};
@@ -35,8 +35,12 @@ const PART_RECORDS: usize = 8192;
 /// and a search of all levels of the store.
 const PART_BYTES_MIN: usize = 256 * 1024;
 const PART_BYTES_MAX: usize = 6 * 1024 * 1024;
-/// A list that waits for this time closes its view, which keeps old memtables in memory.
-const VIEW_IDLE_MAX: Duration = Duration::from_secs(1);
+/// A view keeps its memtables in memory, so a waiting list exchanges it for a newer one at this interval.
+const VIEW_RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
+/// A list sees the progress of its client only when a whole part is sent. It therefore waits as long as its largest part
+/// takes at this rate, and at least for `PATIENCE_MIN`. While memory is short, new lists have only small parts.
+const CLIENT_BYTES_PER_SECOND_MIN: usize = 64 * 1024;
+const PATIENCE_MIN: Duration = Duration::from_secs(5);
 /// Maximum time that a part after the first waits for memory, unless the request timeout is longer.
 const MEMORY_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -87,6 +91,7 @@ impl List {
             revision: None,
             cursor: Some(Cursor { request, passed: 0 }),
             view: None,
+            patience: PATIENCE_MIN,
             part_bytes: PART_BYTES_MIN,
         });
         // A list reserves memory before it waits for a thread, so the backlog of one connection could reserve all of it.
@@ -280,6 +285,8 @@ struct Rest {
     /// `None` after the last part.
     cursor: Option<Cursor>,
     view: Option<Arc<dyn LocalState>>,
+    /// How long the list waits for its client or for memory before it closes the view.
+    patience: Duration,
     part_bytes: usize,
 }
 
@@ -295,22 +302,36 @@ impl Rest {
         }
     }
 
+    /// Awaits `future`. Renews the view meanwhile, and closes it if that takes too long.
+    async fn wait_for<T>(&mut self, future: impl Future<Output = T>) -> T {
+        let (mut future, closes_at) = (pin!(future), Instant::now() + self.patience);
+        while self.view.is_some() {
+            match tokio::time::timeout(VIEW_RENEWAL_INTERVAL, &mut future).await {
+                Ok(output) => return output,
+                Err(_) if Instant::now() < closes_at => self.view = Some(self.state()),
+                Err(_) => self.view = None,
+            }
+        }
+        future.await
+    }
+
     async fn next(&mut self, deadline: Instant) -> Result<Part, Status> {
-        let budget = self.reads.memory().responses();
+        let reads = self.reads.clone();
+        let budget = reads.memory().responses();
         if !budget.has_spare(2 * self.part_bytes) {
             self.part_bytes = PART_BYTES_MIN;
         }
         let bytes_max = self.part_bytes.min(budget.max());
-        let reserved = closing_if_slow(&mut self.view, self.reads.reserve(bytes_max, deadline)).await?;
+        let reserved = self.wait_for(reads.reserve(bytes_max, deadline)).await?;
         let cursor = self.cursor.clone().expect("the last part is not read yet");
         let read = move |state: &dyn LocalState, _: &Reserve<'_>| cursor.read(state, bytes_max);
         let (state, bytes_of) = (self.state(), |(part, _): &(RangeResponse, _)| range_bytes(part));
-        let read = self
-            .reads
-            .within_budget(&state, false, Some(reserved), deadline, read, bytes_of);
+        let read = reads.within_budget(&state, false, Some(reserved), deadline, read, bytes_of);
         let Answered { seen, held } = read.await?;
         let answer;
         (answer, self.cursor) = seen.answer;
+        let sending_seconds = range_bytes(&answer) / CLIENT_BYTES_PER_SECOND_MIN;
+        self.patience = self.patience.max(Duration::from_secs(sending_seconds as u64));
         self.part_bytes = (4 * self.part_bytes).min(PART_BYTES_MAX);
         let revision = *self.revision.get_or_insert(seen.revision);
         Ok(Answered {
@@ -334,7 +355,7 @@ impl Rest {
 
     /// Reads the parts as `parts` has room for them, and reports if the list does not arrive whole.
     async fn feed(mut self: Box<Self>, parts: mpsc::Sender<Result<Part, Status>>) {
-        while let Ok(place) = closing_if_slow(&mut self.view, parts.reserve()).await {
+        while let Ok(place) = self.wait_for(parts.reserve()).await {
             let deadline = self.handle.deadline(None).max(Instant::now() + MEMORY_TIMEOUT);
             let part = tokio::select! {
                 part = self.next(deadline) => part,
@@ -360,16 +381,6 @@ impl Rest {
         tracing::debug!(revision = self.revision, error, "a list broke off");
         self.audit.broke_off(Subject::Range(&self.range), &error);
     }
-}
-
-/// Awaits `future`, and drops `view` if that takes long.
-async fn closing_if_slow<T>(view: &mut Option<Arc<dyn LocalState>>, future: impl Future<Output = T>) -> T {
-    let mut future = pin!(future);
-    if let Ok(output) = tokio::time::timeout(VIEW_IDLE_MAX, &mut future).await {
-        return output;
-    }
-    *view = None;
-    future.await
 }
 
 /// The parts of a list. Take them either as a stream or with [`Parts::chunk`].
