@@ -104,6 +104,7 @@ fn forced_switches_lose_only_what_they_name() {
 }
 
 #[test]
+#[ignore = "a long round: .ci/run long"]
 fn planted_bugs_are_found() {
     for (bug, switches, symptom) in [
         (Bug::SealExpires, Switches::Planned, "two sites take writes"),

@@ -474,6 +474,7 @@ fn members_with_damaged_logs_rejoin_only_if_the_others_have_a_quorum() {
 }
 
 #[test]
+#[ignore = "a long round: .ci/run long"]
 fn planted_bugs_are_found() {
     for (bug, finding) in [
         (Bug::PermissionStays, "two clusters"),

@@ -177,6 +177,7 @@ impl Program {
 }
 
 #[tokio::test]
+#[ignore = "a long round: .ci/run long"]
 async fn every_flag_and_command_in_a_message_exists() {
     let program = Program::read().await;
     let defined = program.0.values().flat_map(|help| Program::defined(help));

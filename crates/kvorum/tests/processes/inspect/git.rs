@@ -51,6 +51,7 @@ const ISOLATION: [(&str, &str); 3] = [
 type Paths = BTreeSet<String>;
 
 #[tokio::test]
+#[ignore = "a long round: .ci/run long"]
 async fn apply_agrees_with_git() {
     // This is the oldest version with `sparse-checkout set --no-cone`.
     if git_version().is_none_or(|version| version < (2, 35)) {

@@ -103,16 +103,19 @@ async fn jobs_never_overlap_and_leave_no_process() {
 }
 
 #[tokio::test]
+#[ignore = "a long round: .ci/run long"]
 async fn jobs_under_runuser_end() {
     rounds(Surroundings::Wrapper("runuser -u nobody --"), &STOPS).await;
 }
 
 #[tokio::test]
+#[ignore = "a long round: .ci/run long"]
 async fn jobs_under_sudo_end() {
     rounds(Surroundings::Wrapper("sudo -n -u nobody"), &STOPS).await;
 }
 
 #[tokio::test]
+#[ignore = "a long round: .ci/run long"]
 async fn jobs_that_hidepid_hides_end() {
     rounds(Surroundings::Hidden("sleep"), &STOPS).await;
     rounds(Surroundings::Hidden("sleep sh"), &STOPS).await;
