@@ -96,6 +96,21 @@ async fn large_neighbour_of_a_rewriter_is_served_by_all_members_and_after_a_rest
     cluster.members[1].ended(PATIENCE).await;
     cluster.members[1].start();
     cluster.converge().await;
+    // A measurement during the replay can lack a mebibyte, which spans all steps of so small a quota.
+    eventually(
+        "the restarted member has measured its store",
+        PATIENCE,
+        async || {
+            let quotas = cluster.members[1]
+                .client()
+                .current_settings()
+                .await
+                .ok()?
+                .quotas?;
+            (quotas.used_bytes >= quotas.soft_quota_bytes).then_some(())
+        },
+    )
+    .await;
     for member in &cluster.members {
         member
             .client()
