@@ -2,12 +2,13 @@
 //!
 //! A flush gives each large value the next *number*, writes it to a value file ([`file`]), and puts a [`Pointer`] into the table.
 //! Each file has a range of numbers. [`collect`] replaces files by smaller ones with the same numbers, so no pointer ever changes.
-//! [`ahead`] keeps a range from waiting for each value, and [`hot`] from reading the same ones again.
+//! [`ahead`] keeps a range from waiting for each value, [`window`] from a system call for each, and [`hot`] from reading the same ones again.
 
 pub(super) mod ahead;
 pub(super) mod collect;
 pub(super) mod file;
 pub(super) mod hot;
+mod window;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -4,12 +4,13 @@
 //! requests nothing, and one whose reader skips most values requests few.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 
 use lsm_tree::{InternalValue, ValueType};
 
 use super::Pointer;
+use super::window::Window;
 
 /// At most this many values are requested for each one that was read.
 const REQUESTS_PER_READ: usize = 4;
@@ -22,11 +23,13 @@ const ENTRY_BYTES_MAX: usize = 256 << 10;
 
 type Entry = lsm_tree::Result<InternalValue>;
 
-/// The values of one range that were read since its last requests.
+/// What the reads of one range's values share.
 #[derive(Default)]
 pub(in crate::lsm) struct Reads {
+    /// The number of reads since the range's last requests, and whether one of them has needed the disk.
     count: AtomicUsize,
     has_waited: AtomicBool,
+    pub(super) window: Mutex<Window>,
 }
 
 impl Reads {

@@ -245,7 +245,8 @@ impl ValueFile {
         }
         let mut record = vec![0; bytes as usize];
         let cached = reads.map_or(0, |reads| {
-            let cached = read_cached(file, &mut record, offset);
+            let read = |into: &mut [u8]| read_cached(file, into, offset);
+            let cached = lock(&reads.window).read(self.listing.id, offset, &mut record, read);
             reads.note(cached < record.len());
             cached
         });
