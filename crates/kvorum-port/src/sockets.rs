@@ -25,6 +25,10 @@ const KEEPALIVE_IDLE: Duration = Duration::from_secs(30);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// Number of unanswered TCP keepalive probes after which the connection is closed.
 const KEEPALIVE_PROBES: u32 = 3;
+/// The system accepts no further data for a connection while so many of its bytes are not sent yet. Otherwise it buffers
+/// megabytes, and asks for more only when a third of them are gone. A slow client would look stalled for that long.
+#[cfg(target_os = "linux")]
+const UNSENT_BYTES_MAX: u32 = 256 << 10;
 
 /// Opens a listening socket on the first address that can be bound. `[::]` includes IPv4, regardless of the system's
 /// default (`net.ipv6.bindv6only`).
@@ -256,6 +260,9 @@ impl Accepted {
 fn tuned(stream: StdTcpStream) -> io::Result<TcpStream> {
     stream.set_nodelay(true)?;
     keep_alive(&stream)?;
+    // Some sandboxes lack this option, and a connection works without it.
+    #[cfg(target_os = "linux")]
+    let _ = socket2::SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
     TcpStream::from_std(stream)
 }
 
@@ -372,6 +379,25 @@ impl AsyncWrite for Connection {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn the_system_buffers_little_for_a_client_that_does_not_read() {
+        use std::io::Write;
+
+        let listener = StdTcpListener::bind("127.0.0.1:0").unwrap();
+        let client = StdTcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        sockopt::set_socket_recv_buffer_size(&client, 64 << 10).unwrap();
+        let (accepted, _) = listener.accept().unwrap();
+        accepted.set_nonblocking(true).unwrap();
+        let mut server = tuned(accepted).unwrap().into_std().unwrap();
+        let writes = std::iter::from_fn(|| server.write(&[0; 16 << 10]).ok());
+        let buffered: usize = writes.take(1000).sum();
+        assert!(
+            (1..3 * UNSENT_BYTES_MAX as usize).contains(&buffered),
+            "{buffered}"
+        );
+    }
 
     #[test]
     fn a_socket_replaces_what_lies_there_and_leaves_nothing() {
