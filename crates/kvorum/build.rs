@@ -1,4 +1,4 @@
-//! Compiles mimalloc with the settings of `src/allocator.c`.
+//! Compiles mimalloc with the settings of `src/allocator.c`, and shortens the start of the unoptimized program.
 //!
 //! `libmimalloc-sys` supplies the source. Its own build takes these settings only from `CFLAGS`, which a crate cannot set
 //! for `cargo install`. No Rust code names that crate, so its library is not linked.
@@ -19,6 +19,17 @@ fn main() -> Result<(), Box<dyn Error>> {
     // An allocator without optimization would slow down every test.
     if env::var("OPT_LEVEL")? == "0" {
         build.opt_level(1);
+        link_at_fixed_address()?;
     }
     Ok(build.try_compile("kvorum_allocator")?)
+}
+
+/// The tests start the unoptimized program thousands of times. Its relocations would take a quarter of each start.
+fn link_at_fixed_address() -> Result<(), env::VarError> {
+    let is_static =
+        env::var("CARGO_CFG_TARGET_FEATURE").is_ok_and(|features| features.contains("crt-static"));
+    if env::var("TARGET")? == "x86_64-unknown-linux-gnu" && !is_static {
+        println!("cargo::rustc-link-arg-bins=-no-pie");
+    }
+    Ok(())
 }

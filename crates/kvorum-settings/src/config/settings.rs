@@ -1,8 +1,10 @@
 //! The table of settings: name, help text, parser and formatter of each.
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::path::PathBuf;
 use std::str::FromStr;
+use std::sync::LazyLock;
 
 use kvorum_cli::moment::{self, Moment};
 use kvorum_cli::password::parse_user;
@@ -116,9 +118,13 @@ impl Setting {
     }
 }
 
-/// The setting with this name.
+/// The setting with this name. Each start of the program looks up all of them.
 pub(super) fn find(key: &str) -> Option<&'static Setting> {
-    TABLE.iter().find(|setting| setting.keys().any(|own| own == key))
+    static BY_KEY: LazyLock<BTreeMap<&str, &Setting>> = LazyLock::new(|| {
+        let entries = |setting: &'static Setting| setting.keys().map(move |key| (key, setting));
+        TABLE.iter().flat_map(entries).collect()
+    });
+    BY_KEY.get(key).copied()
 }
 
 fn parsed<T: FromStr<Err: Display>>(text: &str) -> Result<T, String> {
