@@ -25,8 +25,9 @@ use crate::condition::Condition;
 use crate::core::access::reads::Reads;
 use crate::memory::budget::Held;
 use crate::metrics::PeerMetrics;
-use crate::replica::handle::{ReplicaHandle, ReplicaPort, StoreMetrics, WriteError};
+use crate::replica::handle::{ReplicaHandle, ReplicaPort, StoreMetrics, StoreUpkeep, WriteError};
 use crate::replica::local::{AtRevision, StateSummary};
+use crate::space::Fill;
 
 /// The former name of `HttpCall`.
 #[deprecated = "use `HttpCall`"]
@@ -81,6 +82,12 @@ impl ReplicaPort {
     #[deprecated = "use `noted`"]
     pub fn publish_problems(&self, problems: Vec<String>) {
         self.noted().set(Condition::Other, problems);
+    }
+
+    /// Publishes the metrics and the background work of a store that has no soft quota.
+    #[deprecated = "a member publishes these by itself"]
+    pub fn publish_store(&self, store_metrics: StoreMetrics, upkeep: StoreUpkeep) {
+        self.publish_measurement(store_metrics, upkeep, Fill::default());
     }
 
     /// The former name of [`Self::publish_store_metrics`].

@@ -97,16 +97,16 @@ impl Core {
     /// Claims space for a write. Without a limit, nothing is counted.
     #[inline]
     fn claim(&self, bytes: u64) -> Option<(Claim<'_>, Room)> {
-        let (metrics, upkeep) = self.handle.store();
-        let limits = Limits::new(upkeep.fill.quotas, self.options.quota.bytes as u64);
+        let measurement = self.handle.measurement();
+        let limits = Limits::new(measurement.fill.quotas, self.options.quota.bytes as u64);
         limits.lowest()?;
-        let claim = self.handle.space().claim(bytes, upkeep.measured_bytes);
+        let claim = self.handle.space().claim(bytes, measurement.measured_bytes);
         let room = Room {
             limits,
-            fill: upkeep.fill,
-            unmeasured_bytes: claim.ahead_bytes * upkeep.fill.members,
-            charged_bytes: metrics.disk_bytes.saturating_sub(upkeep.exempt_bytes),
-            surveyed_compaction: upkeep.surveyed_compaction,
+            fill: measurement.fill,
+            unmeasured_bytes: claim.ahead_bytes * measurement.fill.members,
+            charged_bytes: measurement.charged_bytes(),
+            surveyed_compaction: measurement.upkeep.surveyed_compaction,
         };
         Some((claim, room))
     }

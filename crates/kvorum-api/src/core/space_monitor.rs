@@ -37,11 +37,11 @@ impl Core {
         let gauge = self.handle.space();
         let mut shortage = Shortage::new(self.handle.state().facts().compacted);
         let mut since = Revision::MAX;
-        let was_low = self.handle.store().1.fill.is_low;
+        let was_low = self.handle.fill().is_low;
         let mut searched = None;
         let mut due_at = Instant::now() + SURVEY_PATIENCE;
         loop {
-            let fill = self.handle.store().1.fill;
+            let fill = self.handle.fill();
             // A search for a low disk has waited for no survey, so the soft quota must not rely on it.
             if !self.handle.is_short_of_space(&fill) || fill.is_low != was_low {
                 return;
@@ -97,7 +97,7 @@ impl Core {
         let state = self.handle.state().pinned()?;
         let compacted = state.facts().compacted;
         let inspector = state.inspector()?;
-        let unflushed_bytes = self.handle.store().1.fill.unflushed_bytes;
+        let unflushed_bytes = self.handle.fill().unflushed_bytes;
         let found = blocking(move || search(&inspector, compacted, since, unflushed_bytes))
             .await
             .ok()?;

@@ -13,7 +13,7 @@ impl Conditions {
             cluster_quota_bytes: quotas.quota_bytes,
             member_quota_bytes: self.quota.bytes as u64,
             soft_quota_bytes: quotas.soft_quota_bytes,
-            used_bytes: self.handle.store().1.fill.used_bytes,
+            used_bytes: self.handle.fill().used_bytes,
         }
     }
 
@@ -30,7 +30,7 @@ impl Conditions {
     }
 
     pub(super) fn low_space(&self) -> Option<String> {
-        let fill = self.handle.store().1.fill;
+        let fill = self.handle.fill();
         // Until the first survey, the size may be mostly garbage.
         if !fill.is_low || !self.handle.space().culprits()?.is_certain {
             return None;

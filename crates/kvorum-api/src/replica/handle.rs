@@ -71,10 +71,23 @@ pub struct StoreUpkeep {
     pub exempt_bytes: u64,
     /// The last compaction whose garbage is all exempt. It is `None` if the store does not look for garbage.
     pub surveyed_compaction: Option<kvorum_model::Revision>,
-    /// The measurement for the soft quota.
+}
+
+/// All that the applier has published about the store at one time.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Measurement {
+    pub metrics: StoreMetrics,
+    pub upkeep: StoreUpkeep,
     pub fill: Fill,
-    /// The sum of the admitted writes that these sizes include. [`ReplicaPort::publish_store`] sets it.
+    /// The sum of the admitted writes that these sizes include.
     pub measured_bytes: u64,
+}
+
+impl Measurement {
+    /// The size that is compared with the quota, in bytes.
+    pub fn charged_bytes(&self) -> u64 {
+        self.metrics.disk_bytes.saturating_sub(self.upkeep.exempt_bytes)
+    }
 }
 
 /// Options of a [`ReplicaHandle`].
@@ -106,7 +119,7 @@ struct Shared {
     submit: Arc<dyn Submit>,
     pending: Arc<Pending>,
     node: RwLock<Arc<NodeStatus>>,
-    store_metrics: RwLock<(StoreMetrics, StoreUpkeep)>,
+    measurement: RwLock<Measurement>,
     space: Gauge,
     abandoned: AbandonedWrites,
     noted: Noted,
@@ -169,7 +182,10 @@ pub fn replica_handle<X: Send + 'static>(
         standby_or_site: watch::Sender::new(false),
         is_ready: AtomicBool::new(node.readiness == Readiness::Ready),
         node: RwLock::new(Arc::new(node)),
-        store_metrics: RwLock::new((store_metrics, StoreUpkeep::default())),
+        measurement: RwLock::new(Measurement {
+            metrics: store_metrics,
+            ..Measurement::default()
+        }),
         space: Gauge::default(),
         abandoned: AbandonedWrites::default(),
         noted: Noted::default(),
@@ -291,19 +307,21 @@ impl ReplicaPort {
 
     /// Publishes the metrics of a store that has no garbage and no background work.
     pub fn publish_store_metrics(&self, store_metrics: StoreMetrics) {
-        self.publish_store(store_metrics, StoreUpkeep::default());
+        self.publish_measurement(store_metrics, StoreUpkeep::default(), Fill::default());
     }
 
     /// Publishes the store's metrics. Called after changes and periodically. No entry may have been applied since they were measured.
-    pub fn publish_store(&self, store_metrics: StoreMetrics, mut upkeep: StoreUpkeep) {
+    #[doc(hidden)]
+    pub fn publish_measurement(&self, metrics: StoreMetrics, upkeep: StoreUpkeep, fill: Fill) {
         let space = &self.0.space;
-        upkeep.measured_bytes = space.ended_bytes();
-        *self
-            .0
-            .store_metrics
-            .write()
-            .expect("no holder of the lock panics") = (store_metrics, upkeep);
-        if self.0.is_short_of_space(&upkeep.fill) || space.culprits().is_some() {
+        let measurement = Measurement {
+            metrics,
+            upkeep,
+            fill,
+            measured_bytes: space.ended_bytes(),
+        };
+        *self.0.measurement.write().expect("no holder of the lock panics") = measurement;
+        if self.0.is_short_of_space(&fill) || space.culprits().is_some() {
             space.measured.notify_one();
         }
     }
@@ -366,8 +384,7 @@ impl ReplicaHandle {
 
     /// The size that is compared with the quota, in bytes.
     pub(crate) fn charged_bytes(&self) -> u64 {
-        let (metrics, upkeep) = self.store();
-        metrics.disk_bytes.saturating_sub(upkeep.exempt_bytes)
+        self.measurement().charged_bytes()
     }
 
     pub(crate) fn space(&self) -> &Gauge {
@@ -381,12 +398,23 @@ impl ReplicaHandle {
 
     /// The limits on the store of this member, whose own option is `member_quota_bytes`.
     pub(crate) fn space_limits(&self, member_quota_bytes: u64) -> Limits {
-        Limits::new(self.store().1.fill.quotas, member_quota_bytes)
+        Limits::new(self.fill().quotas, member_quota_bytes)
     }
 
     /// The store's last published metrics, with the state of its background work.
     pub fn store(&self) -> (StoreMetrics, StoreUpkeep) {
-        *self.0.store_metrics.read().expect("no holder of the lock panics")
+        let measurement = self.measurement();
+        (measurement.metrics, measurement.upkeep)
+    }
+
+    /// The last measurement for the soft quota.
+    #[doc(hidden)]
+    pub fn fill(&self) -> Fill {
+        self.measurement().fill
+    }
+
+    pub(crate) fn measurement(&self) -> Measurement {
+        *self.0.measurement.read().expect("no holder of the lock panics")
     }
 
     /// The conditions that this member's threads have noticed.

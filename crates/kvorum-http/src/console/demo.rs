@@ -48,8 +48,8 @@ pub enum Action {
     CutOff { member: String },
     Reconnect { member: String },
     Restart { member: String },
-    LoseDisks,
     Sample,
+    LoseDisks,
 }
 
 /// What a client saw when the demo last disturbed a member.

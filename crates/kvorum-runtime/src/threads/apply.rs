@@ -401,10 +401,8 @@ impl Applier {
             store,
             exempt_bytes: metrics.disk_bytes - charged_bytes,
             surveyed_compaction: Some(self.quota.surveyed_compaction()),
-            fill,
-            ..StoreUpkeep::default()
         };
-        self.port.publish_store(metrics, upkeep);
+        self.port.publish_measurement(metrics, upkeep, fill);
     }
 }
 

@@ -150,7 +150,7 @@ async fn usage(
         live_bytes: size.live_bytes,
         history_bytes: size.history_bytes,
     };
-    let unflushed_bytes = core.handle.store().1.fill.unflushed_bytes;
+    let unflushed_bytes = core.handle.fill().unflushed_bytes;
     core.inspect(context, Scope::prefix(request.prefix), move |seen| {
         let usage = seen
             .inspector
