@@ -83,13 +83,13 @@ impl Node {
     }
 
     /// Whether this member leads, and each live majority has a peer with a full disk.
+    ///
+    /// Each write meanwhile takes from the reserves of those peers. So their own reports count, too: they spare the time of
+    /// a question, which a peer that has just crashed would never answer.
     pub(crate) fn is_majority_full(&self) -> bool {
-        let full = &self.retention.full_peers;
-        !full.is_empty()
-            && !self
-                .raft
-                .needed_hindered_peers(&|id| full.contains(&id))
-                .is_empty()
+        let is_full =
+            |id| self.retention.full_peers.contains(&id) || self.deletions.budget.shows_full_disk(id);
+        !self.raft.needed_hindered_peers(&is_full).is_empty()
     }
 
     /// Whether this member, as the leader, refuses commands that need space.

@@ -90,6 +90,10 @@ impl Raft {
             .filter(|(id, peer)| peer.is_hindered && is_live(**id) && are_meant(**id))
             .map(|(id, _)| *id)
             .collect();
+        // Each batch of writes asks, and usually no peer is hindered.
+        if hindered.is_empty() {
+            return hindered;
+        }
         match self
             .log
             .configuration()

@@ -33,6 +33,11 @@ impl DiskRoom {
     fn is_tight(&self) -> bool {
         self.free_bytes.saturating_sub(self.kept_bytes) / ALL_KEYS_FACTOR <= self.key_file_bytes
     }
+
+    /// Whether the disk has less than the base of its reserve beyond the room of the leases. Half of that base is kept.
+    fn is_within_reserve(&self) -> bool {
+        self.free_bytes / 2 < self.kept_bytes
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -104,6 +109,12 @@ impl Budget {
                 expires_at: now + REPORT_LIFETIME,
             },
         );
+    }
+
+    /// Whether the last report of this member proves that its disk is full. The reserve can be larger than a report shows.
+    pub(crate) fn shows_full_disk(&self, id: MemberId) -> bool {
+        let report = self.reports.get(&id);
+        report.is_some_and(|report| report.room.is_within_reserve())
     }
 
     /// Forgets the reports that have expired, and those of members that do not vote.

@@ -9,6 +9,7 @@ use kvorum_node::{
     DiskRoom, Effect, Input, LaneMessage, PeerBody, PeerMessage, Proposal, Refusal, TermBody, TermMessage,
     WriteFailure,
 };
+use kvorum_raft::{Message, MessageBody};
 
 use crate::forwards::{Follower, failures, forwards};
 
@@ -106,6 +107,22 @@ impl Leader {
         }
         member.pass(50_000);
         member.persist();
+    }
+
+    fn hear_heartbeat_reply(&mut self, from: u64, is_hindered: bool) {
+        let body = PeerBody::Raft(Message {
+            cluster: 7,
+            from,
+            to: 1,
+            term: 3,
+            body: MessageBody::HeartbeatReply {
+                epoch: 0,
+                round: 0,
+                boot: 1,
+                installing: is_hindered,
+            },
+        });
+        self.member.step(Input::Peer(PeerMessage { from, to: 1, body }));
     }
 
     fn propose(&mut self, command: Command) -> Vec<Effect> {
@@ -263,6 +280,30 @@ fn a_forward_that_does_not_fit_is_refused_and_its_writes_are_forwarded_one_by_on
         failures(&follower.step(from_peer(refusal(again[1].1)))),
         [(2, WriteFailure::NoSpace)]
     );
+}
+
+#[test]
+fn puts_stop_as_soon_as_the_reports_of_a_hindered_majority_show_full_disks() {
+    const BASE: u64 = 2000;
+    // The free bytes of member 3, whether it is hindered, and whether a put is accepted. The disk of member 2 is full.
+    for (free_bytes, is_hindered, is_accepted) in
+        [(BASE - 1, true, false), (BASE, true, true), (0, false, true)]
+    {
+        let mut leader = Leader::with_disks(&[AMPLE]);
+        for (id, free_bytes, is_hindered) in [(2, 0, true), (3, free_bytes, is_hindered)] {
+            let room = DiskRoom {
+                kept_bytes: BASE / 2,
+                ..room(&leader.member, free_bytes)
+            };
+            leader.report(id, room);
+            leader.hear_heartbeat_reply(id, is_hindered);
+        }
+        assert_eq!(
+            leader.accepts(put("k")),
+            is_accepted,
+            "{free_bytes}, {is_hindered}"
+        );
+    }
 }
 
 #[test]

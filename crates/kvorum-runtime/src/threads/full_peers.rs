@@ -31,7 +31,13 @@ pub(crate) async fn watch(
     loop {
         let now = health.borrow().clone();
         let detail = now.is_majority_full.then(|| {
-            let names: Vec<String> = known.iter().map(|peer| net.shared.label(*peer)).collect();
+            // The replica can know it from the reports of the peers, before any of them has answered.
+            let peers = if known.is_empty() {
+                &now.needed_hindered
+            } else {
+                &known
+            };
+            let names: Vec<String> = peers.iter().map(|peer| net.shared.label(*peer)).collect();
             format!("writes are refused until there is space on {}", names.join(", "))
         });
         replica.noted().set(Condition::MajorityFull, detail);

@@ -36,6 +36,11 @@ fn full_logs_keep_no_entries_for_a_stuck_follower() {
 }
 
 #[test]
+fn full_followers_keep_the_room_for_the_end_of_a_lease_although_one_restarts() {
+    recover(3_588_315_094..=3_588_315_094);
+}
+
+#[test]
 fn a_seed_fills_the_disks_in_the_same_way_each_time() {
     assert_eq!(run_filling(1, None).trace, run_filling(1, None).trace);
 }
