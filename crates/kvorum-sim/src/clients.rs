@@ -112,6 +112,8 @@ pub(crate) struct Client {
     revision: Revision,
     /// It asks this member and no other.
     only: Option<MemberId>,
+    /// So many requests are sent together with its own, which may be the last to be served.
+    pub queue_length: u64,
     /// It begins nothing new.
     pub stopping: bool,
 }
@@ -121,6 +123,7 @@ impl Client {
         Client {
             id,
             only: None,
+            queue_length: 1,
             uses_sessions: id.is_multiple_of(2),
             session: None,
             work: None,
@@ -195,7 +198,7 @@ impl Client {
         let Some(work) = &mut self.work else { return };
         work.tries += 1;
         self.attempt += 1;
-        let patience = env.patience(1);
+        let patience = env.patience(1) * self.queue_length;
         let session = self
             .session
             .zip(work.session_seq)

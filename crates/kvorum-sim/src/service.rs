@@ -35,14 +35,16 @@ pub(crate) struct Service {
 impl Service {
     pub(crate) fn look(&mut self, env: &mut Env, hosts: &BTreeMap<MemberId, Host>) {
         look_for_silence(env, hosts);
-        let healthy = hosts.values().filter(|host| host.is_healthy());
+        // A member that was away in a disaster has another history, and is rightly kept out.
+        let can_serve = |host: &Host| host.is_healthy() && !env.committed_before.contains_key(&host.id);
+        let healthy = hosts.values().filter(|host| can_serve(host));
         let healthy = healthy.map(|host| (host.id, env.net.life(host.id)));
         let since = |life| (life, self.healthy_since.get(&life).copied().unwrap_or(env.now));
         self.healthy_since = healthy.map(since).collect();
         if env.net.bad_weather || env.net.is_divided() {
             self.links_since = env.now;
         }
-        let is_healthy = |id| hosts.get(&id).is_some_and(Host::is_healthy);
+        let is_healthy = |id| hosts.get(&id).is_some_and(can_serve);
         if newest_configuration(hosts).is_some_and(|found| !found.has_quorum(is_healthy)) {
             self.lacked_quorum_at = env.now;
         }

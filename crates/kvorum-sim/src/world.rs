@@ -741,8 +741,10 @@ impl World {
     /// Each member gets a client of its own that asks it something.
     fn ask_each(&mut self, op: impl Fn(MemberId) -> Op) -> BTreeMap<MemberId, OpId> {
         let mut asked = BTreeMap::new();
-        for member in self.voters_and_learners() {
+        let members = self.voters_and_learners();
+        for &member in &members {
             let mut client = Client::of(self.clients.len(), member);
+            client.queue_length = members.len() as u64;
             let id = client.perform(&mut self.env, &mut self.history, op(member));
             self.clients.push(client);
             asked.insert(member, id);

@@ -88,6 +88,20 @@ fn a_majority_counts_only_since_the_configuration_that_makes_it_one() {
     heal(Kind::Wide, SEED..SEED + 1);
 }
 
+/// One of the two restored members takes ten seconds to install a snapshot, and the third member has another history.
+#[test]
+fn a_member_that_is_kept_out_makes_no_majority() {
+    const SEED: u64 = 3_588_314_747;
+    heal(Kind::Disaster, SEED..SEED + 1);
+}
+
+/// Seven members replicate one entry in each round trip.
+#[test]
+fn the_last_writes_may_wait_for_each_other() {
+    const SEED: u64 = 3_588_315_388;
+    heal(Kind::Wide, SEED..SEED + 1);
+}
+
 #[test]
 fn b_first_busy_world_heals() {
     heal(Kind::Busy, FIRST_SEED..FIRST_SEED + 1);
