@@ -127,8 +127,15 @@ impl Process {
         }
     }
 
+    /// A leader's transfers end with its term, and without a report (SN1).
+    fn end_obsolete_transfers(&mut self) {
+        let term = self.node().raft().term();
+        self.outgoing.retain(|out| out.is_rebuild() || out.name.1 == term);
+    }
+
     /// Calls the receiver, if it was not tried too often.
     pub(crate) fn try_transfer(&mut self, env: &mut Env, stream: u64) {
+        self.end_obsolete_transfers();
         let Some(at) = self.outgoing.iter().position(|out| out.stream == stream) else {
             return;
         };
@@ -188,6 +195,7 @@ impl Process {
     }
 
     fn send_piece(&mut self, env: &mut Env, stream: u64) {
+        self.end_obsolete_transfers();
         // A snapshot reads the whole store.
         if self.rot == Rot::Hidden {
             self.find_damage(env);

@@ -95,6 +95,13 @@ fn a_member_that_is_kept_out_makes_no_majority() {
     heal(Kind::Disaster, SEED..SEED + 1);
 }
 
+/// The leader hands over while it sends a snapshot to a member that the quorum needs.
+#[test]
+fn the_snapshot_of_a_former_leader_does_not_displace_that_of_its_successor() {
+    const SEED: u64 = 7_000_000_384;
+    heal(Kind::Long, SEED..SEED + 1);
+}
+
 /// Seven members replicate one entry in each round trip.
 #[test]
 fn the_last_writes_may_wait_for_each_other() {

@@ -41,6 +41,8 @@ const FRAMES_AHEAD: usize = 4;
 const RATE_BYTES: u64 = 64 * 1024 * 1024;
 
 type View = <LsmStore as Store>::View;
+/// Says whether a transfer must end, because its snapshot is no longer wanted.
+type IsObsolete = Arc<dyn Fn() -> bool + Send + Sync>;
 
 /// A snapshot of the present state for the member with this label.
 pub(crate) fn snapshot_for(state: &Reader<LsmStore>, peer: &str) -> SnapshotReader<View> {
@@ -113,22 +115,30 @@ pub(crate) struct SnapshotSender {
 
 impl SnapshotSender {
     /// Streams the prepared snapshot to the peer `message.to`, followed by `message` itself. Reports the result to the
-    /// replica, unless a later call for this peer has replaced the transfer.
+    /// replica, unless a later call for this peer has replaced the transfer, or the term of `message` has ended.
     pub(crate) fn send(&self, message: Message) {
         let sender = self.clone();
         let peer = message.to;
         let built = self.built.take(peer);
         let is_replaced = Arc::new(AtomicBool::new(false));
+        // The peer would ignore the snapshot of an earlier term. Its link and its disk are needed for that of the next leader.
+        let is_obsolete: IsObsolete = {
+            let (is_replaced, replica, term) =
+                (is_replaced.clone(), self.net.shared.replica.clone(), message.term);
+            Arc::new(move || is_replaced.load(Ordering::Relaxed) || replica.status().term > term)
+        };
         self.outgoing
-            .replace(&self.runtime, peer, is_replaced.clone(), async move {
+            .replace(&self.runtime, peer, is_replaced, async move {
                 let peer_metrics = sender.net.peer_metrics(peer);
                 let transfer = async {
                     let snapshot =
                         built.ok_or_else(|| Status::internal("no snapshot was built for this peer"))?;
-                    sender.transfer(message, snapshot, false, &is_replaced).await
+                    sender
+                        .transfer(message, snapshot, false, is_obsolete.clone())
+                        .await
                 };
                 let ok = match peer_metrics.snapshots_sent.count(transfer).await {
-                    _ if is_replaced.load(Ordering::Relaxed) => return,
+                    _ if is_obsolete() => return,
                     Ok(()) => true,
                     Err(status) => {
                         tracing::warn!(
@@ -192,7 +202,7 @@ impl SnapshotSender {
         let peer_metrics = self.net.peer_metrics(peer);
         let sent = peer_metrics
             .snapshots_sent
-            .count(self.transfer(message, snapshot, true, &Arc::default()))
+            .count(self.transfer(message, snapshot, true, Arc::new(|| false)))
             .await;
         sent.map_err(|status| Status::unavailable(status.message()))?;
         Ok(SnapshotDone {
@@ -206,7 +216,7 @@ impl SnapshotSender {
         message: Message,
         snapshot: SnapshotReader<View>,
         is_rebuild: bool,
-        is_replaced: &Arc<AtomicBool>,
+        is_obsolete: IsObsolete,
     ) -> Result<(), Status> {
         let peer = message.to;
         let offer = SnapshotOffer {
@@ -218,7 +228,7 @@ impl SnapshotSender {
         let mut last = Status::unavailable("the peer's address is not known");
         let mut tries = Tries::default();
         while let Some(address) = tries.next(&self.net.addresses(peer)).map(str::to_owned)
-            && !is_replaced.load(Ordering::Relaxed)
+            && !is_obsolete()
         {
             let reader = snapshot.take().expect("each attempt returns it");
             let (reader, result) = self
@@ -228,7 +238,7 @@ impl SnapshotSender {
                     &message,
                     reader,
                     &mut tries,
-                    is_replaced.clone(),
+                    is_obsolete.clone(),
                 )
                 .await?;
             match result {
@@ -242,7 +252,7 @@ impl SnapshotSender {
     }
 
     /// Makes one transfer attempt. Returns its result together with `reader`, so that a failed attempt can be resumed.
-    /// Returns `Err` only if the local snapshot cannot be read or the transfer is replaced, which ends it.
+    /// Returns `Err` only if the local snapshot cannot be read or the transfer is obsolete, which ends it.
     async fn try_once(
         &self,
         address: &str,
@@ -250,7 +260,7 @@ impl SnapshotSender {
         message: &Message,
         mut reader: SnapshotReader<View>,
         tries: &mut Tries,
-        is_replaced: Arc<AtomicBool>,
+        is_obsolete: IsObsolete,
     ) -> Result<(SnapshotReader<View>, Result<(), Status>), Status> {
         let mut client = match self.net.shared.calls.connect(address).await {
             Ok(client) => client,
@@ -281,8 +291,8 @@ impl SnapshotSender {
         let replica = self.net.shared.replica.clone();
         let mut due = Instant::now();
         let after_frame = move |bytes: u64| {
-            if is_replaced.load(Ordering::Relaxed) {
-                return Err(Status::cancelled("a later snapshot has replaced it"));
+            if is_obsolete() {
+                return Err(Status::cancelled("the snapshot is no longer wanted"));
             }
             notices(Notice::SnapshotProgress(peer));
             if replica.is_ready() {

@@ -3,12 +3,14 @@
 use std::io;
 use std::time::Duration;
 
+use kvorum_client::proto::v1::{MemberSelector, Suffrage};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
 use crate::cluster::{Cluster, Member, PATIENCE};
+use crate::http::request;
 use crate::program::{eventually, run};
 
 const VALUE_BYTES: usize = 1_000_000;
@@ -103,9 +105,8 @@ async fn drop_log(cluster: &mut Cluster) {
     member.wait_for_status().await;
 }
 
-async fn check_join(cluster: &mut Cluster, path: Path) {
-    let leader = &mut cluster.members[0];
-    let goal = leader.wait_for_status().await.commit_index;
+async fn start_joiner(cluster: &Cluster, path: Path) -> Member {
+    let leader = &cluster.members[0];
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let advertised = listener.local_addr().unwrap().to_string();
     let entrance = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -121,6 +122,12 @@ async fn check_join(cluster: &mut Cluster, path: Path) {
     let mut joiner = Member::new("far", cluster.dir.path(), &settings);
     tokio::spawn(proxy(listener, joiner.peer.clone(), path));
     joiner.start();
+    joiner
+}
+
+async fn check_join(cluster: &mut Cluster, path: Path) {
+    let goal = cluster.members[0].wait_for_status().await.commit_index;
+    let joiner = start_joiner(cluster, path).await;
     eventually("the new member has the data", PATIENCE, async || {
         joiner.status().await.filter(|status| status.commit_index >= goal)
     })
@@ -152,5 +159,45 @@ async fn snapshot_resumes_for_as_long_as_it_advances() {
     drop_log(&mut cluster).await;
     check_join(&mut cluster, Path::Breaking).await;
     let log = std::fs::read_to_string(&cluster.members[0].log).unwrap();
+    assert!(!log.contains("cannot send a snapshot"), "{log}");
+}
+
+/// The sum of a metric over all peers.
+async fn snapshots_sent(member: &Member, metric: &str) -> Option<u64> {
+    let (_, page) = request("GET", &member.client, "/metrics", b"").await.ok()?;
+    let name = format!("etcd_network_snapshot_send_{metric}{{");
+    let samples = page.lines().filter(|line| line.starts_with(&name));
+    samples
+        .map(|line| line.rsplit(' ').next()?.parse::<u64>().ok())
+        .sum()
+}
+
+#[tokio::test]
+async fn former_leader_ends_its_transfer() {
+    let mut cluster = cluster_with_values(24).await;
+    drop_log(&mut cluster).await;
+    let first = &cluster.members[0];
+    let mut successor = Member::new("near", cluster.dir.path(), &["--join-through", &first.client]);
+    successor.start();
+    eventually("the successor votes", PATIENCE, async || {
+        (successor.status().await?.suffrage() == Suffrage::Voter).then_some(())
+    })
+    .await;
+
+    let _far = start_joiner(&cluster, Path::Breaking).await;
+    let wait_for_transfers = |count| {
+        eventually("the number of transfers changes", PATIENCE, async move || {
+            (snapshots_sent(first, "inflights_total").await? == count).then_some(())
+        })
+    };
+    wait_for_transfers(1).await;
+    let name = successor.name.clone();
+    let to = Some(MemberSelector { id: 0, name });
+    first.client().transfer_leadership(to).await.unwrap();
+    wait_for_transfers(0).await;
+
+    // It has neither completed the transfer, nor used up its attempts.
+    assert_eq!(snapshots_sent(first, "success").await, Some(1));
+    let log = std::fs::read_to_string(&first.log).unwrap();
     assert!(!log.contains("cannot send a snapshot"), "{log}");
 }
