@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use kvorum_check::{History, Op, OpId, Outcome};
-use kvorum_raft::{MemberId, Micros, Term};
+use kvorum_raft::{MemberId, Micros, Seq, Term};
 
 use crate::clients::{Client, key};
 use crate::env::Env;
@@ -153,7 +153,10 @@ pub(crate) struct Outage {
     broken: BTreeMap<MemberId, Defect>,
     probes: Vec<Probe>,
     began_at: Micros,
+    /// The terms are counted from this one.
     first_term: Term,
+    /// The last log write that each healthy member had begun at the break, until it is durable.
+    backlogs: BTreeMap<MemberId, Seq>,
 }
 
 impl Outage {
@@ -179,8 +182,10 @@ impl Outage {
                 attempt: None,
             })
         };
+        let backlog_of = |id: &MemberId| Some((*id, hosts[id].process()?.node().raft().status().writes.0));
         Outage {
             broken,
+            backlogs: healthy.iter().filter_map(backlog_of).collect(),
             probes: healthy.into_iter().flat_map(probes_of).collect(),
             began_at: env.now,
             first_term,
@@ -189,6 +194,21 @@ impl Outage {
 
     pub(crate) fn has_broken(&self, member: MemberId) -> bool {
         self.broken.contains_key(&member)
+    }
+
+    /// A member that the quorum did not need can have minutes of writes queued for its slow disk. Its vote waits behind them,
+    /// and so would any commit. The terms until then are not wasted.
+    fn skip_terms_of_backlogs(&mut self, hosts: &Hosts) {
+        self.backlogs.retain(|id, last| {
+            let Some(raft) = hosts[id].process().map(|process| process.node().raft()) else {
+                return false;
+            };
+            let is_pending = raft.status().writes.1 < *last;
+            if is_pending {
+                self.first_term = self.first_term.max(raft.term());
+            }
+            is_pending
+        });
     }
 
     /// Sends the probes that are due, and returns whether all are answered.
@@ -202,6 +222,7 @@ impl Outage {
         clients: &mut Vec<Client>,
         history: &mut History,
     ) -> Result<bool, String> {
+        self.skip_terms_of_backlogs(hosts);
         // An earlier answer would say nothing about the elections that the defects cause.
         if env.now < self.began_at + 4 * (env.profile.election_timeout + env.profile.slowness.round()) {
             return Ok(false);

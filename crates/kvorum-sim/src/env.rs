@@ -395,9 +395,12 @@ impl Env {
             delay += self.random.about(self.profile.election_timeout / 2);
         }
         let at = if self.profile.fifo {
-            self.net.in_order(from, to, self.now + delay)
+            let unqueued = self.net.in_order(from, to, self.now + delay);
+            self.net
+                .lanes
+                .in_order(&self.profile, from, to, &frame, unqueued + queued)
         } else {
-            self.now + delay
+            self.now + delay + queued
         };
         let copies = frame.may_be_repeated()
             && !self.calm
@@ -423,7 +426,7 @@ impl Env {
             Some(self.net.life(to))
         };
         self.schedule(
-            queued + at - self.now,
+            at - self.now,
             Event::Arrival {
                 from,
                 to,

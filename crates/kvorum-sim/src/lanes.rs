@@ -18,9 +18,16 @@ enum Traffic {
     Snapshot,
 }
 
-/// For each sender, receiver and lane, the times at which the queued frames will have left.
 #[derive(Debug, Default)]
-pub(crate) struct Lanes(BTreeMap<(HostId, HostId, Traffic), VecDeque<Micros>>);
+struct Queue {
+    /// The times at which the queued frames will have left.
+    departures: VecDeque<Micros>,
+    last_arrival: Micros,
+}
+
+/// The queue of each sender, receiver and lane.
+#[derive(Debug, Default)]
+pub(crate) struct Lanes(BTreeMap<(HostId, HostId, Traffic), Queue>);
 
 impl Lanes {
     /// Queues a frame. Returns how long it takes to leave, or `None` if the queue is full.
@@ -37,7 +44,7 @@ impl Lanes {
             return Some(0);
         }
         let (traffic, bytes) = classify(frame);
-        let queue = self.0.entry((from, to, traffic)).or_default();
+        let queue = &mut self.0.entry((from, to, traffic)).or_default().departures;
         queue.drain(..queue.partition_point(|left_at| *left_at <= now));
         if queue.len() >= profile.lane_frames_max {
             return None;
@@ -46,6 +53,23 @@ impl Lanes {
         let left_at = queue.back().unwrap_or(&now) + counted_bytes * kibibyte / 1024;
         queue.push_back(left_at);
         Some(left_at - now)
+    }
+
+    /// When a queued frame may arrive without overtaking another of its lane, which has left earlier but travels longer.
+    pub(crate) fn in_order(
+        &mut self,
+        profile: &Profile,
+        from: HostId,
+        to: HostId,
+        frame: &Frame,
+        at: Micros,
+    ) -> Micros {
+        if profile.slowness.kibibyte.of(to) == 0 {
+            return at;
+        }
+        let queue = self.0.entry((from, to, classify(frame).0)).or_default();
+        queue.last_arrival = at.max(queue.last_arrival);
+        queue.last_arrival
     }
 
     /// New connections of this machine do not wait for the frames of its ended process.

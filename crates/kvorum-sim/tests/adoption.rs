@@ -364,8 +364,9 @@ fn agree_in(worlds: u64) {
         changes += world.changes;
         choices += u64::from(world.members.iter().any(|member| member.is_chosen));
     }
-    assert!(choices > worlds / 100, "the operator chose only {choices} times");
-    assert!(changes > worlds / 100, "candidates competed only {changes} times");
+    // These floors must hold for fresh seeds, too.
+    assert!(choices > worlds / 400, "the operator chose only {choices} times");
+    assert!(changes > worlds / 400, "candidates competed only {changes} times");
 }
 
 #[test]

@@ -102,6 +102,20 @@ fn the_snapshot_of_a_former_leader_does_not_displace_that_of_its_successor() {
     heal(Kind::Long, SEED..SEED + 1);
 }
 
+/// A learner catches up over a narrow link with a long round trip. Each overtaken append would cost it two round trips.
+#[test]
+fn narrow_links_keep_their_order() {
+    const SEED: u64 = 699_286_603;
+    heal(Kind::Rescue, SEED..SEED + 1);
+}
+
+/// The vote of a slow follower waits for five minutes behind the entries that it has received before.
+#[test]
+fn terms_count_only_after_the_backlog_of_a_voter() {
+    const SEED: u64 = 699_288_491;
+    heal(Kind::Wide, SEED..SEED + 1);
+}
+
 /// Seven members replicate one entry in each round trip.
 #[test]
 fn the_last_writes_may_wait_for_each_other() {
