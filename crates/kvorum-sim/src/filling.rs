@@ -32,6 +32,9 @@ const STAGE_PATIENCE: Micros = 90 * SECOND;
 const LOOK_INTERVAL: Micros = 200_000;
 /// An applier that is stuck for this long is killed. It cannot go on in another way: see [`crate::space`].
 const STUCK_MAX: Micros = 3 * SECOND;
+/// After so many unknown outcomes in a row, the operator repeats a request only once in a second. Each attempt takes a block
+/// of the log, and a simulated segment has 16 blocks where a real one has thousands.
+const QUICK_REPEATS: u32 = 10;
 /// The folders that the operator deletes.
 const DELETED_FOLDERS: u32 = FOLDERS / 8 * 7;
 
@@ -84,6 +87,7 @@ pub(crate) struct Operator {
     stage_began: Micros,
     /// Numbers the requests. The answers to earlier ones come too late.
     attempt: u64,
+    unknown_in_a_row: u32,
     keys: Keys,
     /// Whether the lease runs out, instead of being revoked.
     lease_expires: bool,
@@ -116,6 +120,7 @@ impl Operator {
             stage: Stage::Grant,
             stage_began: 0,
             attempt: 0,
+            unknown_in_a_row: 0,
             keys: Keys::draw(&mut env.random),
             lease_expires: env.random.one_in(3),
             lease_ends_first: env.random.one_in(2),
@@ -202,10 +207,14 @@ impl Operator {
             self.strike(env, hosts);
         }
 
-        let pause = if matches!(answer, Answer::Applied { .. }) {
-            10_000
-        } else {
-            100_000
+        self.unknown_in_a_row = match answer {
+            Answer::Unknown => self.unknown_in_a_row + 1,
+            _ => 0,
+        };
+        let pause = match answer {
+            Answer::Applied { .. } => 10_000,
+            _ if self.unknown_in_a_row > QUICK_REPEATS => SECOND,
+            _ => 100_000,
         };
         env.schedule(pause, Event::Turn { client: 0 });
         match answer {

@@ -41,6 +41,11 @@ fn full_followers_keep_the_room_for_the_end_of_a_lease_although_one_restarts() {
 }
 
 #[test]
+fn the_end_of_a_lease_goes_on_when_another_program_gives_its_space_back() {
+    recover(699_286_371..=699_286_371);
+}
+
+#[test]
 fn a_seed_fills_the_disks_in_the_same_way_each_time() {
     assert_eq!(run_filling(1, None).trace, run_filling(1, None).trace);
 }
