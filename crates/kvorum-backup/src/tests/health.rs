@@ -621,6 +621,24 @@ fn a_displaced_cluster_leaves_one_notice_and_changes_no_data() {
 }
 
 #[test]
+fn a_clone_that_stops_before_its_turn_adds_nothing_to_the_later_changes_of_its_original() {
+    for mut world in worlds() {
+        let mut clone = clone_of(&world);
+        clone.running.retain(|id, _| *id == 3);
+        clone.pass(1, 0);
+        world.pass(4, 1);
+        (0..10).for_each(|_| clone.write());
+        let before = world.memory.objects();
+
+        let shared = clone.running[&3].0.clone();
+        shared.begin_stop(clone.cluster().point());
+        clone.pass(1, 0);
+        assert!(world.memory.objects() == before);
+        clone.expect_red(3, "another history");
+    }
+}
+
+#[test]
 fn a_takeover_notice_is_retried_and_outlasts_the_other_writer_and_damage() {
     for mut world in worlds() {
         let mut clone = clone_of(&world);

@@ -8,7 +8,7 @@ use super::dispute::Dispute;
 use super::heartbeats::Heartbeats;
 use super::lookout::Lookout;
 use super::pace::{BUSY_HEAD_INTERVAL, IDLE_HEAD_INTERVAL, Pace};
-use super::survey::Comparison;
+use super::survey::{self, Comparison};
 use super::{OBJECT_BYTES, Shared, Standing, Thread, Tick, space};
 use crate::archive::Head;
 use crate::names::{Changes, Point};
@@ -389,6 +389,14 @@ impl Shipper {
         };
         self.lookout.check_history(tick)?;
         let archive = self.shared.reopen(&tick.standing)?;
+        // Without a writer of its own, this cluster may be a copy, whose original has gone on since the comparison. The
+        // original would not notice these entries for minutes, because they come without a head.
+        let is_unattended = !self.lookout.is_own && tick.peers.writer().is_none();
+        if is_unattended
+            && survey::has_foreign_changes(&archive, &*self.shared.member, tip.tail(), last.index)?
+        {
+            return Err(self.shared.refuse_history());
+        }
         self.store_entries(tick, &archive, last)?;
         let is_behind = self
             .lookout

@@ -39,6 +39,30 @@ pub(super) fn weigh(member: &dyn Member, stored: &[Entry]) -> Evidence {
     command.map_or(Evidence::Inconclusive, |_| Evidence::Own)
 }
 
+/// Whether the location has other entries than this member's after index `known`, up to `applied`. That needs no leader.
+pub(super) fn has_foreign_changes(
+    archive: &Archive,
+    member: &dyn Member,
+    known: u64,
+    applied: u64,
+) -> Result<bool, Error> {
+    let catalog = archive.recent_catalog()?;
+    let overlaps = |changes: &&Changes| changes.last > known && changes.first <= applied;
+    for changes in catalog.changes.keys().rev().filter(overlaps).take(OBJECTS_MAX) {
+        let mut stored = match archive.entries(changes) {
+            // The writer reports it when it reads back.
+            Err(Error::Damaged { .. }) => continue,
+            stored => stored?,
+        };
+        stored.retain(|entry| entry.index <= applied);
+        match weigh(member, &stored) {
+            Evidence::Inconclusive => {}
+            evidence => return Ok(evidence == Evidence::Foreign),
+        }
+    }
+    Ok(false)
+}
+
 /// A comparison of what was read from the location with a state that the member has confirmed afterwards.
 pub(super) struct Comparison<'a> {
     pub archive: &'a Archive,
