@@ -3,10 +3,10 @@
 use tempfile::TempDir;
 use tokio::process::Command;
 
-use crate::cluster::{Cluster, Member, turn};
+use crate::cluster::{Cluster, Member, PATIENCE, turn};
 use crate::lost_files::shell;
 use crate::place::settings;
-use crate::program::{Ran, command, run};
+use crate::program::{Ran, command, eventually, run};
 
 /// Turns the directory `data` into one that version 0.6.0 has left.
 pub const TO_OLD_ROOT: &str = "mv data/member/kvorum/* data; rm -r data/member/kvorum";
@@ -46,6 +46,13 @@ impl Machine {
         member.client().put(format!("key-{keys}"), "v").await.unwrap();
         assert_eq!(member.local_records("key-").await.len() as u64, keys + 1);
         self.0.wait_for_setup().await;
+        // Only its record tells a later version which release it has run.
+        let client = self.0.members[0].client();
+        eventually("the member has published its record", PATIENCE, async || {
+            let listed = client.members().await.ok()?.members.pop()?;
+            (listed.feature_level > 0 && !listed.client_urls.is_empty()).then_some(())
+        })
+        .await;
         self.0.members[0].kill().await;
     }
 
