@@ -133,7 +133,7 @@ pub enum Input {
         meta: SnapshotMeta,
     },
     /// The shell's transfer to this peer ended, or the snapshot could not be built. One stream per peer: a
-    /// stream that a later `SendSnapshot` replaces ends without a report (SN1).
+    /// stream that a later `SendSnapshot` replaces ends without a report, and so does one whose term is over (SN1).
     SnapshotSent {
         /// The peer.
         peer: MemberId,

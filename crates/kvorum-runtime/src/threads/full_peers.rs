@@ -2,6 +2,7 @@
 //!
 //! Followers store whatever the leader sends. If a majority used up its reserve, no deletion could be committed any more. Raft's
 //! messages only say that a peer is hindered, which a damaged store or a snapshot causes, too. So the leader asks for the reason.
+//! The replica also reads it from the peers' reports of their disks, but those do not show the whole reserve.
 
 use std::time::Duration;
 
