@@ -376,7 +376,10 @@ fn the_applier_waits_for_flush_and_compaction() {
         fill(&store, mark..=mark);
         runs = runs.max(store.upkeep().runs);
         let writer = super::lock(&store.shared.writer);
-        assert!(store.shared.unflushed_bytes(&writer) <= options.unflushed_bytes_max());
+        let unflushed = store.shared.unflushed_bytes(&writer);
+        // A batch is never split, so each sealed memtable can exceed its size by one batch.
+        let allowed = options.unflushed_bytes_max() + (8 << 10);
+        assert!(unflushed <= allowed, "{unflushed} bytes are not flushed");
     }
     assert!(runs <= 8 * FAN_IN, "{runs} runs");
     assert!(runs > 1, "the test never had two runs");
