@@ -121,8 +121,8 @@ pub(crate) fn unsettled(hosts: &Hosts) -> Option<&'static str> {
     (!nemesis::all_know_each_other(hosts, &configuration)).then_some("a member lacks the address of another")
 }
 
-/// No write waits for a member that the quorum does not need, so the clients can write more than its slow disk or link takes.
-/// It is then right that it answers late, or stays a learner. With this lighter load, it must catch up.
+/// No write waits for a member that the quorum does not need, so the clients can write more than its slow disk, link or applier
+/// takes. It is then right that it answers late, or stays a learner. With this lighter load, it must catch up.
 pub(crate) fn ease_load_for_stragglers(env: &mut Env, hosts: &Hosts) {
     let Some(leader) = nemesis::leader(hosts).and_then(|id| hosts[&id].process()) else {
         return;
@@ -133,7 +133,10 @@ pub(crate) fn ease_load_for_stragglers(env: &mut Env, hosts: &Hosts) {
         let is_slow = slowness.sync.of(peer.id) + slowness.kibibyte.of(peer.id) > 0;
         is_slow && peer.active && peer.matched < status.commit
     });
-    if has_straggler {
+    let has_slow_applier = hosts
+        .values()
+        .any(|host| slowness.apply.of(host.id) > 0 && is_shedding(host));
+    if has_straggler || has_slow_applier {
         env.profile.think = env.profile.think.max(2 * slowness.round());
     }
 }
@@ -141,10 +144,12 @@ pub(crate) fn ease_load_for_stragglers(env: &mut Env, hosts: &Hosts) {
 /// Whether a follower refuses its clients because of its lasting slowness. An entry waits for up to two syncs. If those alone
 /// exceed the lag that is allowed, no lighter load helps, because the holders of leases keep the faster quorum writing.
 fn must_shed(env: &Env, host: &Host) -> bool {
-    let is_shedding = host
-        .process()
-        .is_some_and(|process| process.node().health().is_shedding);
-    is_shedding && 2 * env.profile.slowness.sync.of(host.id) > SHEDDING_LAG
+    is_shedding(host) && 2 * env.profile.slowness.sync.of(host.id) > SHEDDING_LAG
+}
+
+fn is_shedding(host: &Host) -> bool {
+    host.process()
+        .is_some_and(|process| process.node().health().is_shedding)
 }
 
 /// A minority that stays broken, and the answers that the other members still owe.

@@ -116,6 +116,13 @@ fn terms_count_only_after_the_backlog_of_a_voter() {
     heal(Kind::Wide, SEED..SEED + 1);
 }
 
+/// A follower applies seven entries per second while the clients write ten. It sheds its clients until their load eases.
+#[test]
+fn a_slow_applier_catches_up_under_a_lighter_load() {
+    const SEED: u64 = 1_381_223_295;
+    heal(Kind::Wide, SEED..SEED + 1);
+}
+
 /// Seven members replicate one entry in each round trip.
 #[test]
 fn the_last_writes_may_wait_for_each_other() {
