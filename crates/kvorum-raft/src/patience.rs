@@ -79,6 +79,8 @@ impl Raft {
         if follows_failure && self.reaches_quorum() {
             self.patience.failures = self.patience.failures.saturating_add(1);
             self.patience.reachable.clear();
+            // EL9: a voter that kept a long timeout would always let the same candidate go first, although that cannot win.
+            self.clock.redraw();
         }
         self.patience.term = term;
         self.patience.has_better_rival = false;

@@ -300,3 +300,25 @@ fn tr5_a_full_leader_tries_another_successor_after_one_has_failed() {
         );
     }
 }
+
+#[test]
+fn el9_a_candidate_that_cannot_win_does_not_go_first_in_every_election() {
+    // Member 1 hears only members 2 and 3, and the disk of member 2 stalls. That is a quorum of pre-votes, but not of votes.
+    for seed in 0..200 {
+        let mut slow = SlowCluster::new(&[0, 1_000_000, 0, 0, 0], true, seed);
+        slow.cluster.crash(1, 0);
+        slow.cluster.restart(1).unwrap();
+        slow.cluster.cuts.extend([(4, 1), (5, 1)]);
+
+        // It begins the first election.
+        slow.cluster.paused.extend(2..=5);
+        slow.cluster.run(1000);
+        slow.cluster.flights.clear();
+        slow.cluster.campaign(1);
+        slow.cluster.paused.clear();
+
+        // Each later election goes to one of the three healthy members with a chance of three in four.
+        let term = slow.elect_within(60_000);
+        assert!(term.is_some_and(|term| term > 3), "seed {seed}: {term:?}");
+    }
+}
