@@ -230,7 +230,12 @@ impl Raft {
             return Some(self.log.last().index);
         }
         let since = self.active_since();
-        let active = leader.peers.values().filter(|peer| peer.is_active(since));
+        // A new leader cannot tell yet which peers are dead, and would otherwise send a snapshot to one that is only slow.
+        let is_new = leader.elected_at > since;
+        let active = leader
+            .peers
+            .values()
+            .filter(|peer| is_new || peer.is_active(since));
         active.map(|peer| peer.needs_above()).min()
     }
 

@@ -151,3 +151,22 @@ fn lg6_uncommitted_bytes_are_counted_anew_at_election() {
     one.matched(6);
     assert_eq!(one.raft.status().uncommitted_bytes, 0);
 }
+
+#[test]
+fn lg4_a_new_leader_keeps_its_log_until_each_peer_has_had_time_to_respond() {
+    let mut one = One::leader(Options {
+        retain_bytes_max: 1 << 20,
+        ..options()
+    });
+    let purges = |effects: Vec<Effect>| effects.iter().any(|effect| matches!(effect, Effect::Purge(_)));
+
+    // Member 3 may only be a little slower than member 2.
+    assert!(!purges(one.step(Input::Flushed(2))));
+
+    // After T_max without a response, it counts as dead.
+    one.now += 1900 * MS;
+    one.matched(2);
+    assert!(!purges(one.step(Input::Tick)));
+    one.now += 200 * MS;
+    assert!(purges(one.step(Input::Tick)));
+}
