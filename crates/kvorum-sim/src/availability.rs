@@ -141,10 +141,17 @@ pub(crate) fn ease_load_for_stragglers(env: &mut Env, hosts: &Hosts) {
     }
 }
 
-/// Whether a follower refuses its clients because of its lasting slowness. An entry waits for up to two syncs. If those alone
-/// exceed the lag that is allowed, no lighter load helps, because the holders of leases keep the faster quorum writing.
+/// Whether a follower refuses its clients because of its lasting slowness.
 fn must_shed(env: &Env, host: &Host) -> bool {
-    is_shedding(host) && 2 * env.profile.slowness.sync.of(host.id) > SHEDDING_LAG
+    let Some(status) = host.process().map(|process| process.node().raft().status()) else {
+        return false;
+    };
+    let slowness = env.profile.slowness;
+    // An entry waits for up to two syncs. No lighter load helps then, because the holders of leases keep the faster quorum writing.
+    let for_syncs = 2 * slowness.sync.of(host.id);
+    // The backlog from before the lighter load can outlast the outage. The applier must still catch up before the world ends.
+    let for_backlog = status.commit.saturating_sub(status.applied) * slowness.apply.of(host.id);
+    is_shedding(host) && for_syncs.max(for_backlog) > SHEDDING_LAG
 }
 
 fn is_shedding(host: &Host) -> bool {

@@ -116,10 +116,10 @@ fn terms_count_only_after_the_backlog_of_a_voter() {
     heal(Kind::Wide, SEED..SEED + 1);
 }
 
-/// A follower applies seven entries per second while the clients write ten. It sheds its clients until their load eases.
+/// The clients write faster than one follower applies, so that follower sheds its own clients. It catches up in the end.
 #[test]
-fn a_slow_applier_catches_up_under_a_lighter_load() {
-    const SEED: u64 = 1_381_223_295;
+fn a_slow_applier_may_shed_until_it_has_caught_up() {
+    const SEED: u64 = 3_542_574_083;
     heal(Kind::Wide, SEED..SEED + 1);
 }
 
