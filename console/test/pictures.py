@@ -32,7 +32,7 @@ def main() -> None:
             page.click("5 min")
             page.click("prefixes")
             page.wait("the busiest prefixes", lambda: page.rows("Busiest prefixes"))
-            save(page, "console.png", 1440, 1028)
+            save(page, "console.png", 1440, 1238)
             save(page, "console-phone.png", 390, 844)
         finally:
             page.driver.quit()
