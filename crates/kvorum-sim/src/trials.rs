@@ -128,6 +128,9 @@ impl Running {
         (profile.link, profile.fifo, profile.disk, profile.apply) = (100, false, 200, 50);
         (profile.election_timeout, profile.heartbeat_interval) = (500_000, 100_000);
         (profile.flush_one_in, profile.retain_bytes_max) = (2, 8 << 10);
+        // The log counts its size in steps of a 64th of its cache. If one step exceeded the limit, the leader would at times
+        // keep nothing for a follower that lacks a single entry.
+        profile.cache_bytes_max = profile.cache_bytes_max.min(64 << 10);
     }
 
     pub(crate) fn begin(self, env: &mut Env) {
