@@ -67,16 +67,18 @@ fn correct_watchers_pass_and_broken_ones_are_flagged() {
         judge(&run.history, &good, &[]).unwrap_or_else(|failure| panic!("seed {seed}: {failure}"));
         judge(&run.history, &good, &run.store.events).unwrap();
 
-        let mut bad = good.clone();
-        let kind = random.below(8) as usize;
-        if !break_one(&mut bad, kind, &mut random) {
-            continue;
+        // Few histories offer a revision to split, so each of them is broken in every way that it allows.
+        for (kind, count) in broken.iter_mut().enumerate() {
+            let mut bad = good.clone();
+            if !break_one(&mut bad, kind, &mut random) {
+                continue;
+            }
+            assert!(
+                judge(&run.history, &bad, &run.store.events).is_err(),
+                "seed {seed}, kind {kind}: {bad:#?}"
+            );
+            *count += 1;
         }
-        assert!(
-            judge(&run.history, &bad, &run.store.events).is_err(),
-            "seed {seed}, kind {kind}: {bad:#?}"
-        );
-        broken[kind] += 1;
     }
     println!("{broken:?}");
     assert!(broken.iter().all(|count| *count >= 3), "{broken:?}");
