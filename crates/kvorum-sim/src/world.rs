@@ -152,8 +152,8 @@ struct World {
     history: History,
     phase: Phase,
     healed_at: Micros,
-    /// The snapshots that were installed before the last writes began.
-    installs: u64,
+    /// The value of `interruptions` when the last writes began.
+    earlier_interruptions: u64,
     convergence: Option<Micros>,
     finals: Vec<FinalState>,
 }
@@ -292,7 +292,7 @@ impl World {
             history: History::new(),
             phase: Phase::Faults,
             healed_at: 0,
-            installs: 0,
+            earlier_interruptions: 0,
             convergence: None,
             finals: Vec::new(),
         };
@@ -731,8 +731,16 @@ impl World {
         self.write_to_each();
     }
 
+    /// Counts the events that can hide the outcome of a write in a healed world. A member may get its write back in a snapshot
+    /// (FW4), and a leader whose disk falls behind hands over (TR4).
+    fn interruptions(&self) -> u64 {
+        let processes = self.hosts.values().filter_map(Host::process);
+        let handovers = processes.map(|process| process.node().health().slow_handovers);
+        self.env.marks.count(Mark::SnapshotInstalled) + handovers.sum::<u64>()
+    }
+
     fn write_to_each(&mut self) {
-        self.installs = self.env.marks.count(Mark::SnapshotInstalled);
+        self.earlier_interruptions = self.interruptions();
         let now = self.env.now;
         let asked = self.ask_each(|member| Op::put(key(0), format!("end.{member}.{now}")));
         self.phase = Phase::Writing(asked);
@@ -772,10 +780,7 @@ impl World {
             .iter()
             .find(|(_, outcome)| !matches!(outcome, Outcome::Ok(_)))
         {
-            // A member that gets its write back in a snapshot cannot know the outcome (FW4).
-            if matches!(outcome, Outcome::Unknown)
-                && self.env.marks.count(Mark::SnapshotInstalled) > self.installs
-            {
+            if matches!(outcome, Outcome::Unknown) && self.interruptions() > self.earlier_interruptions {
                 return self.write_to_each();
             }
             return self.env.fail(format!(
