@@ -286,9 +286,9 @@ fn random_damage_never_changes_a_vote_or_an_entry() {
                 let alone = intact.fork();
                 alone.rot(&path, offset, 4);
                 let error = open(&alone).err().map(|error| error.to_string());
-                // A released or shortened segment may still reveal it, but further damage could destroy that evidence.
-                let is_indirect =
-                    |error: &String| error.contains("it is missing") || error.contains("has only");
+                // A released or shortened segment, or the vote file, may still reveal it. Further damage could destroy that evidence.
+                let signs = ["it is missing", "has only", "newest batches are lost"];
+                let is_indirect = |error: &String| signs.iter().any(|sign| error.contains(sign));
                 if error.as_ref().is_some_and(is_indirect) {
                     disk = alone;
                     break;
