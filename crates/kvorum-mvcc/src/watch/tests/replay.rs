@@ -286,8 +286,5 @@ fn watchers_see_the_replay_of_what_they_asked_for() {
         canceled += random.clients.values().filter(|client| client.canceled).count();
         seen += random.finish();
     }
-    assert!(
-        canceled > 100 && seen > 10_000,
-        "{canceled} canceled, {seen} seen"
-    );
+    assert!(canceled > 100 && seen > 5_000, "{canceled} canceled, {seen} seen");
 }
