@@ -67,7 +67,7 @@ fn correct_watchers_pass_and_broken_ones_are_flagged() {
         judge(&run.history, &good, &[]).unwrap_or_else(|failure| panic!("seed {seed}: {failure}"));
         judge(&run.history, &good, &run.store.events).unwrap();
 
-        // Few histories offer a revision to split, so each of them is broken in every way that it allows.
+        // Few watchers have a revision to split, so every kind of fault is tried on each watcher.
         for (kind, count) in broken.iter_mut().enumerate() {
             let mut bad = good.clone();
             if !break_one(&mut bad, kind, &mut random) {
