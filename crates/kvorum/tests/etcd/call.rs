@@ -1,6 +1,8 @@
 //! Unary requests of any service, sent to a server, and its answers in a form that can be compared.
 
-use std::time::Duration;
+use std::collections::HashMap;
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
 
 use kvorum_client::proto::etcd;
 use tonic::transport::Channel;
@@ -124,6 +126,8 @@ pub struct Server {
     channels: Vec<Channel>,
     cluster_id: u64,
     members: Vec<u64>,
+    /// When the request was sent that last granted or renewed each lease.
+    renewals: Mutex<HashMap<i64, Instant>>,
 }
 
 impl Server {
@@ -139,6 +143,7 @@ impl Server {
             channels,
             cluster_id: 0,
             members: Vec::new(),
+            renewals: Mutex::default(),
         };
         let request = Request::MemberList(etcd::MemberListRequest { linearizable: true });
         let Ok(Answer::MemberList(list)) = request.send(server.channel(0), None).await else {
@@ -158,13 +163,14 @@ impl Server {
     /// Sends a request to a member; the answer has what is compared by shape only replaced by 1 where its shape is
     /// right.
     pub async fn call(&self, member: usize, request: Request, token: Option<&str>) -> Answer {
-        let asked = request.clone();
+        let (asked, asked_at) = (request.clone(), Instant::now());
         let sent = request.send(self.channel(member), token);
         let Ok(result) = tokio::time::timeout(ANSWER_TIMEOUT, sent).await else {
             panic!("no answer from {}: {asked:?}", self.name);
         };
         match result {
             Ok(mut answer) => {
+                self.note_renewal(&answer, asked_at);
                 self.level(&mut answer);
                 ties::level(&asked, &mut answer);
                 answer
@@ -181,6 +187,24 @@ impl Server {
             Ok(Answer::Authenticate(answer)) => Some(answer.token),
             _ => None,
         }
+    }
+
+    fn note_renewal(&self, answer: &Answer, asked_at: Instant) {
+        let id = match answer {
+            Answer::LeaseGrant(lease) => lease.id,
+            Answer::LeaseKeepAlive(lease) => lease.id,
+            _ => return,
+        };
+        self.renewals.lock().unwrap().insert(id, asked_at);
+    }
+
+    /// Whether the lease has lost no more time than has passed since its last renewal. The age of a lease that another
+    /// client has granted is unknown.
+    fn has_plausible_ttl(&self, lease: &etcd::LeaseTimeToLiveResponse) -> bool {
+        let renewed_at = self.renewals.lock().unwrap().get(&lease.id).copied();
+        // The remaining time is rounded down, so the age is rounded up.
+        let age = renewed_at.map_or(lease.granted_ttl, |at| at.elapsed().as_secs() as i64 + 1);
+        lease.ttl > 0 && (lease.granted_ttl - age..=lease.granted_ttl).contains(&lease.ttl)
     }
 
     /// The parts of an answer that are a server's own: 1 if right.
@@ -211,13 +235,10 @@ impl Server {
                 status.version.clear();
             }
             Answer::LeaseTimeToLive(lease) => {
-                // Time passes between the two servers.
-                let is_right = (lease.granted_ttl - 60..=lease.granted_ttl).contains(&lease.ttl);
-                lease.ttl = if lease.ttl > 0 {
-                    i64::from(is_right)
-                } else {
-                    lease.ttl
-                };
+                // Time passes between the two servers. A wrong time stays, so that the difference shows it.
+                if self.has_plausible_ttl(lease) {
+                    lease.ttl = 1;
+                }
                 // etcd's come in no order.
                 lease.keys.sort();
                 level_revision(&mut lease.header);
