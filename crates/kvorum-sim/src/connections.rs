@@ -245,7 +245,8 @@ impl Process {
     fn answer(&mut self, env: &mut Env, call: &Call, answer: Result<Hello, Rejection>) {
         let reply = match answer {
             Ok(hello) => {
-                if call.hello.boot != 0 {
+                // The late call of a dead process does not change who speaks on its successor's connection.
+                if call.hello.boot != 0 && call.life == env.net.life(call.from) {
                     self.net.speakers.insert(call.from, call.hello.boot);
                 }
                 Response::Taken {

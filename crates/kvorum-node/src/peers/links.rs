@@ -403,8 +403,9 @@ impl Links {
         failure: Failure,
         heard: Option<(Responder, Verdict)>,
     ) -> bool {
+        let has_left = !failure.is_refusal || matches!(heard, Some((_, Verdict::OtherCluster(_))));
         self.hear(peer, &failure.address, heard);
-        if let Some(taken) = self.processes.get_mut(&peer).filter(|_| !failure.is_refusal) {
+        if let Some(taken) = self.processes.get_mut(&peer).filter(|_| has_left) {
             // The process no longer runs there, so one at another address may be the member.
             taken.addresses.retain(|address| *address != failure.address);
         }
@@ -628,6 +629,28 @@ mod tests {
         links.failed(0, 2, gone, None);
         assert!(links.opened(2, "b:1", &original).is_ok());
         assert!(links.check(0, 2, 8).is_err());
+    }
+
+    /// A member that was suspended can accept the Hello of a dead process after that of its successor.
+    #[test]
+    fn a_process_is_gone_when_another_cluster_answers_at_its_address() {
+        let mut links = links();
+        let (dead, moved) = (process(2, 7, "b:1"), process(2, 8, "c:1"));
+        links.receive(&dead).unwrap();
+        let refusal = Failure {
+            address: "b:1".to_owned(),
+            why: "refused".to_owned(),
+            is_refusal: true,
+        };
+        links.failed(0, 2, refusal.clone(), None);
+        assert!(
+            links.opened(2, "c:1", &moved).is_err(),
+            "it may have refused itself"
+        );
+
+        let stranger = (Responder::Member(2), Verdict::OtherCluster(9));
+        links.failed(0, 2, refusal, Some(stranger));
+        assert!(links.opened(2, "c:1", &moved).is_ok());
     }
 
     #[test]
