@@ -172,6 +172,20 @@ async fn corrected_settings_count_unless_the_member_has_taken_a_write() {
     }
 }
 
+/// This is how a recovered cluster looks to its members when they lose their disks again.
+#[tokio::test]
+async fn empty_member_advises_the_recovery_of_another_cluster_without_a_leader() {
+    let mut cluster = cluster_with_key(2, &[]).await;
+    lose_disk(&mut cluster.members[1]).await;
+    let mut member = Member::new("n3", cluster.dir.path(), &SHORT_TIMERS);
+    let list = format!("n1={},n3={}", cluster.members[0].peer, member.peer);
+    member.settings.push(format!("--initial-cluster={list}"));
+    member.start();
+    member
+        .waits_with(&["another cluster", "no leader", "`kvorum recover`"])
+        .await;
+}
+
 #[tokio::test]
 async fn member_joins_only_at_the_address_at_which_it_is_expected() {
     let cluster = cluster_with_key(1, &[]).await;

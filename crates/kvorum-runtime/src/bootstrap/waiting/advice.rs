@@ -103,6 +103,11 @@ fn about_peer(peer: &Peer, options: &MemberOptions) -> String {
             "this member lost its data, or was removed; {name} says: {}",
             peer.refusal
         ),
+        // After a recovery, a cluster no longer has the identity that these settings would give it.
+        Answer::OtherCluster if !peer.has_leader => format!(
+            "this member is empty, and {name} runs another cluster than these settings would bootstrap, which has no leader; if this \
+             member belonged to it, {RECOVER_OR_FORCE}"
+        ),
         Answer::OtherCluster => format!(
             "{name} runs another cluster than these settings would bootstrap, and says: {}; this member joins that cluster once it is \
              expected; for a new cluster, check --cluster-token and --initial-cluster, or run `kvorum cluster bootstrap --force`",
