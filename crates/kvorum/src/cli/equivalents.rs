@@ -18,7 +18,7 @@ const COMMANDS: &[(&str, &str)] = &[
     ("endpoint status", "`kvorum status`"),
     ("lease timetolive", "`kvorum lease ttl ID`"),
     ("move-leader", "`kvorum member lead MEMBER`"),
-    ("snapshot restore", "`kvorum restore FILE`"),
+    ("snapshot restore", "`kvorum restore FILE --data-dir DIR`"),
 ];
 
 /// Flags of etcdctl, each with its equivalent. An equivalent flag is suggested only for commands that have it.
@@ -71,8 +71,12 @@ pub fn hint(error: &clap::Error, args: &[OsString], program: &Command) -> Option
     };
 
     let own = equivalent.map(|equivalent| format!("in kvorum, use {equivalent}"));
-    let unchanged =
-        (!path.is_empty()).then(|| format!("`kvorum etcdctl {name}` accepts etcdctl's arguments"));
+    // Without this warning, a user who follows the hint could write to another cluster.
+    let unchanged = (!path.is_empty()).then(|| {
+        format!(
+            "`kvorum etcdctl {name}` accepts etcdctl's arguments, but ignores contexts and KVORUM_ENDPOINTS"
+        )
+    });
     own.into_iter()
         .chain(unchanged)
         .reduce(|own, unchanged| format!("{own}; {unchanged}"))
