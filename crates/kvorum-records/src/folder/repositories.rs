@@ -162,7 +162,7 @@ impl Repository {
             Err(why) => {
                 eprintln!(
                     "warning: cannot ask git about {shown} ({why}); kvorum reads the ignore rules itself, and cannot \
-                     tell which files are tracked or not checked out"
+                     tell which files are tracked, not checked out, unmerged or in need of a filter"
                 );
                 Repository::Unavailable {
                     has_submodules: top.join(".gitmodules").exists(),

@@ -92,7 +92,9 @@ async fn apply_reads_the_rules_itself_if_git_is_missing_or_refuses() {
             .env("PATH", search_path);
         let plan = Plan::read(Ran::of(command).await, "a/");
         assert_eq!([plan.written, plan.pruned], [paths(["port"]), paths(["old"])]);
-        assert!(plan.notices.contains("cannot ask git"), "{}", plan.notices);
+        for part in ["cannot ask git", "unmerged"] {
+            assert!(plan.notices.contains(part), "{}", plan.notices);
+        }
     }
 }
 
