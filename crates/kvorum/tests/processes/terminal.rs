@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use rustix::fs::{Mode, OFlags};
 use rustix::io::{Errno, FdFlags, fcntl_setfd, ioctl_fionbio};
+use rustix::process::{Pid, Signal, kill_process};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
@@ -76,6 +77,11 @@ impl Terminal {
 
     pub fn type_in(&mut self, keys: &str) {
         self.controller.write_all(keys.as_bytes()).unwrap();
+    }
+
+    pub fn signal(&self, signal: Signal) {
+        let pid = self.process.id().expect("it runs");
+        kill_process(Pid::from_raw(pid as i32).unwrap(), signal).unwrap();
     }
 
     pub async fn answer(mut self, answer: &str) -> (Option<i32>, String) {

@@ -2,6 +2,8 @@
 
 use std::process::Stdio;
 
+use rustix::process::Signal;
+
 use super::*;
 
 /// Lets a recovery on n0 get as far as the agreement of n1, and then cuts the power of all machines.
@@ -19,6 +21,14 @@ async fn interrupt(cluster: &mut Cluster) {
     process.kill().await.unwrap();
     kill(&mut cluster.members).await;
     std::fs::remove_dir(obstacle).unwrap();
+}
+
+/// Kills n0, and decides a recovery on its machine. The others wait for its start.
+async fn decide_on_stopped_host(cluster: &mut Cluster) {
+    cluster.members[0].kill().await;
+    // If n0 was the leader, the command could begin during the election, and would then give way to the new leader.
+    cluster.leader().await;
+    recovers(&cluster.members[0], "--at 2 --yes", &["n0 is stopped. Start it"]).await;
 }
 
 #[tokio::test]
@@ -45,8 +55,7 @@ async fn members_withdraw_or_finish_by_themselves_after_a_power_failure() {
 async fn another_member_finishes_after_the_host_has_decided_and_died() {
     let mut cluster = running(3, Formation::Discover).await;
     put(&cluster, 0, "second").await;
-    cluster.members[0].kill().await;
-    recovers(&cluster.members[0], "--at 2 --yes", &["n0 is stopped. Start it"]).await;
+    decide_on_stopped_host(&mut cluster).await;
     assert!(has_set_aside(&cluster.members[0]));
 
     recovers(
@@ -90,6 +99,29 @@ async fn of_two_operators_at_most_one_succeeds() {
 }
 
 #[tokio::test]
+async fn command_changes_nothing_if_a_leader_is_elected_while_it_watches_the_backup() {
+    let mut cluster = running(3, Formation::InitialCluster).await;
+    kill(&mut cluster.members).await;
+    restart(&mut cluster.members[1..2]).await;
+    let mut terminal = Terminal::start(recover(&cluster.members[0], "--at 2"));
+    terminal.wait_for("Checking that no cluster writes").await;
+
+    // On a busy machine, the election could otherwise take longer than the watch.
+    terminal.signal(Signal::STOP);
+    cluster.members[2].start();
+    put(&cluster, 1, "second").await;
+    terminal.signal(Signal::CONT);
+
+    let (code, screen) = terminal.end().await;
+    assert!(
+        code == Some(1) && screen.contains("has a leader again, so nothing was changed"),
+        "{screen}"
+    );
+    has(&cluster.members[2], "second").await;
+    assert!(!cluster.members.iter().any(has_set_aside));
+}
+
+#[tokio::test]
 async fn command_withdraws_if_the_old_cluster_regains_a_leader() {
     let mut cluster = running(3, Formation::InitialCluster).await;
     kill(&mut cluster.members).await;
@@ -111,8 +143,7 @@ async fn command_withdraws_if_the_old_cluster_regains_a_leader() {
 #[tokio::test]
 async fn repeated_command_keeps_the_writes_of_a_recovery_that_finishes_meanwhile() {
     let mut cluster = running(3, Formation::InitialCluster).await;
-    cluster.members[0].kill().await;
-    recovers(&cluster.members[0], "--at 2 --yes", &["n0 is stopped. Start it"]).await;
+    decide_on_stopped_host(&mut cluster).await;
 
     let terminal = asking(&cluster.members[1], "--at 2").await;
     cluster.members[0].start();
