@@ -141,10 +141,12 @@ async fn warn_if_erased(client: &Client, args: &ClientArgs, put: &etcd::PutReque
         let undo = undo
             .flag("--exact", true)
             .flag("--include-leased", put.lease != 0);
-        eprintln!(
-            "to get it back while the history is kept: {}",
-            undo.for_client(args)
-        );
+        // An expiry is a later change of the key, and `undo` restores no key whose lease has ended.
+        let deadline = match put.lease != 0 || before.kvs.iter().any(|record| record.lease != 0) {
+            true => "while the history is kept and the lease is alive",
+            false => "while the history is kept",
+        };
+        eprintln!("to get it back {deadline}: {}", undo.for_client(args));
     }
 }
 

@@ -61,6 +61,11 @@ async fn put_offers_to_undo_what_empty_input_has_erased(shell: &Shell) {
         let ran = shell.try_run(line).await;
         assert_eq!((ran.code, ran.stdout.as_str()), (Some(0), "OK\n"));
         assert!(ran.stderr.contains("`erased` was erased"), "{ran:?}");
+        assert_eq!(
+            ran.stderr.contains("the lease"),
+            line.contains("--ttl"),
+            "{ran:?}"
+        );
         assert_eq!(values(shell, "erased").await, "");
         shell.run(&format!("{} --yes", suggested(&ran.stderr))).await;
         assert_eq!(values(shell, "erased").await, "good");
