@@ -52,7 +52,7 @@ pub struct ApplyArgs {
     /// Use several transactions if the change does not fit into one. Readers can then see a part of it
     #[arg(long)]
     in_batches: bool,
-    /// Drop byte order marks, and the final line ends of one-line text files
+    /// In UTF-8 files, drop byte order marks, and the final line end of a single line
     #[arg(long)]
     trim: bool,
     /// Also store unmerged files, and files on which their git filter has not run, such as pointers of Git LFS

@@ -272,6 +272,9 @@ async fn only_text_is_trimmed(shell: &Shell) {
         }
         assert_eq!(shell.run("kvorum get trim/file -o raw").await, stored);
     }
+    write(folder.path(), "file", b"\xff\xfe8\0\n\0");
+    let utf16 = apply(shell, folder.path(), "--prefix trim/ --trim").await;
+    assert!(utf16.stderr.contains("adds a byte order mark"), "{utf16:?}");
 }
 
 async fn rules_hold_however_they_were_saved(shell: &Shell) {
