@@ -229,9 +229,8 @@ impl Configuration {
         checked.map_err(|e| Failure::usage(config.origins.substitute(&e.to_string())))?;
         // Under the name of a replaced system, its defaults are no surprise.
         if sources.started_as.is_none() {
-            config
-                .warnings
-                .extend(store_flags.warning(&config.settings.serve));
+            let warning = store_flags.warning(&config.settings.serve, config.settings.in_memory);
+            config.warnings.extend(warning);
         }
         Ok(config)
     }

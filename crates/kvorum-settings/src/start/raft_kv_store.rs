@@ -61,29 +61,35 @@ impl StoreFlags {
     }
 
     /// Says what these flags have selected, if one is set. `--port` is also the usual guess for kvorum's own port.
-    pub(crate) fn warning(&self, options: &MemberOptions) -> Option<String> {
+    pub(crate) fn warning(&self, options: &MemberOptions, in_memory: bool) -> Option<String> {
         let flag = self.first()?;
         let mut addresses: Vec<String> = options.listen_client.iter().map(Address::to_string).collect();
+        let port = self.port.unwrap_or(PORT);
+        let advice = match addresses.contains(&every_interface(port)) {
+            true => format!("use --listen-client 127.0.0.1:{port} instead"),
+            false => format!("remove --{flag}"),
+        };
         if !options.listen_client.contains(&options.listen_peer) {
             addresses.push(options.listen_peer.to_string());
         }
-        addresses.extend(
-            options
-                .listen_client_optional
-                .iter()
-                .map(|address| format!("{address} (if it is free)")),
-        );
+        for optional in &options.listen_client_optional {
+            if !addresses.contains(&optional.to_string()) {
+                addresses.push(format!("{optional} (if it is free)"));
+            }
+        }
         let encryption = if options.allow_plaintext {
             " with plaintext allowed"
         } else {
             ""
         };
+        let data = match in_memory {
+            true => "its data is deleted at exit".to_owned(),
+            false => format!("its data directory is {}", options.data_dir.display()),
+        };
         Some(format!(
-            "--{flag} has selected the defaults of {FAMILY}: the member listens on {}{encryption}, and its data directory \
-             is {}; for kvorum's own defaults, use --listen-client 127.0.0.1:{} instead",
-            addresses.join(", "),
-            options.data_dir.display(),
-            self.port.unwrap_or(PORT)
+            "--{flag} has selected the defaults of {FAMILY}: the member listens on {}{encryption}, and {data}; for \
+             kvorum's own defaults, {advice}",
+            addresses.join(", ")
         ))
     }
 }

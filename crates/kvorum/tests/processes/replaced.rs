@@ -619,4 +619,19 @@ async fn port_says_that_it_selects_the_defaults_of_raft_kv_store() {
     }
     let expected = crate::program::try_run(&["config", "--port=7", "--started-as=raft-kv-store"]).await;
     assert_eq!(expected.stderr, "");
+
+    for (flag, said, not_said) in [
+        ("--http-port=9091", ":9091", "if it is free"),
+        ("--in-memory", "deleted at exit", "/tmp/raft-data"),
+        (
+            "--listen-client=127.0.0.1:8",
+            "remove --port",
+            "use --listen-client",
+        ),
+    ] {
+        let warning = crate::program::try_run(&["config", "--port=7", flag])
+            .await
+            .stderr;
+        assert!(warning.contains(said) && !warning.contains(not_said), "{warning}");
+    }
 }
