@@ -18,7 +18,7 @@
 use kvorum_model::{Command, Setting};
 
 /// The newest feature level that this version can run.
-pub const FEATURE_LEVEL: u32 = 10;
+pub const FEATURE_LEVEL: u32 = 11;
 /// The level of an empty state, and of clusters that were founded before there was another one.
 pub(crate) const FIRST_LEVEL: u32 = 1;
 
