@@ -64,6 +64,8 @@ pub struct FormationOptions {
     pub initial_snapshot: Option<PathBuf>,
     /// Added to the revision of that snapshot.
     pub initial_revision_bump: usize,
+    /// Whether that snapshot's revisions and history stay as they are.
+    pub initial_keep_revisions: bool,
     /// The location of the backup with which the cluster is founded; empty for none.
     pub initial_backup: String,
     /// The moment in that backup.

@@ -326,6 +326,7 @@ pub(super) const GROUPS: &[(&str, &[&str])] = &[
             "initial-backup",
             "initial-backup-at",
             "initial-revision-bump",
+            "initial-keep-revisions",
         ],
     ),
     (
@@ -584,9 +585,13 @@ pub(super) static TABLE: &[Setting] = &[
     ),
     number!(
         "initial-revision-bump",
-        "Add this to the revision of initial-snapshot or initial-backup and drop the history, so that watchers start over. A \
-         backup is always bumped, by default above its earlier restores",
+        "Add this to the revision of initial-snapshot or initial-backup, instead of the default bump",
         serve.formation.initial_revision_bump
+    ),
+    switch!(
+        "initial-keep-revisions",
+        "Keep the revisions and the history of initial-snapshot; safe only if its cluster took no later writes",
+        serve.formation.initial_keep_revisions
     ),
     setting!(
         "backup-to",

@@ -19,6 +19,7 @@ mod contexts;
 mod damage;
 mod damaged_log;
 mod dashboards;
+mod defaults;
 mod demo;
 mod descriptors;
 mod discovery;

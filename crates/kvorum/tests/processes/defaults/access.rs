@@ -1,0 +1,1 @@
+//! Credentials and values reach only those who may have them.

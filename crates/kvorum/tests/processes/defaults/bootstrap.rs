@@ -1,0 +1,1 @@
+//! Restored and empty members neither reuse revisions nor serve apart.

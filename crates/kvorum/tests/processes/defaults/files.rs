@@ -1,0 +1,1 @@
+//! Imports, exports and folders neither lose nor reveal values by accident.

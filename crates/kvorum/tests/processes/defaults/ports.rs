@@ -1,0 +1,1 @@
+//! A port serves only those whom its settings admit.
