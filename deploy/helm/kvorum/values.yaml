@@ -156,7 +156,7 @@ service:
   # URLs at which other sites and their clients reach this one. Members advertise them beside their own.
   externalUrls: []
 
-# The console, at HOST/console/. The Ingress leads to the whole HTTP API, so turn auth on. Add the controller to
+# The console, at HOST/console/. The Ingress leads to the whole HTTP API, so it needs auth. Add the controller to
 # networkPolicy.clients. With tls.client, the controller needs its own annotation for a backend with TLS.
 ingress:
   enabled: false
@@ -165,6 +165,9 @@ ingress:
   annotations: {}
   # A Secret with the certificate for the host.
   tlsSecret: ""
+
+# Allows an Ingress, a NodePort, or a LoadBalancer for all networks, although the members ask for no login.
+allowAnonymousAccess: false
 
 # Only members reach the peer port, and members reach only each other, DNS, the backup and the other site.
 networkPolicy:

@@ -18,6 +18,9 @@ PEER = {"tls": {"peer": ISSUER}}
 ROOT_USER = ON | {"rootPasswordSecret": {"name": "root", "key": "password"}}
 INGRESS = ON | {"host": "kv.example"}
 RANGES = {"loadBalancerSourceRanges": ["192.0.2.0/24"]}
+BALANCER = {"type": "LoadBalancer"}
+ANONYMOUS = {"allowAnonymousAccess": True}
+MUTUAL_TLS = {"peer": ISSUER, "client": ISSUER | {"requireCertificate": True}}
 OTHER_SITE = {"of": ["https://west.example:2379"]}
 SITE_USER = {"user": "site", "passwordSecret": {"name": "site", "key": "password"}}
 CORS = "--cors=https://other.example,https://kv.example"
@@ -78,6 +81,7 @@ ACCEPTED: dict[str, Json] = {
         "clusterDomain": "k8s.example",
         "service": {"type": "LoadBalancer", "port": 443, "annotations": {"internal": "true"}} | RANGES,
         "ingress": INGRESS | {"className": "nginx", "annotations": {"a": "b"}, "tlsSecret": "console"},
+        "allowAnonymousAccess": True,
         "settings": {"cors": "https://other.example"},
         "networkPolicy": {"clients": [{"ipBlock": {"cidr": "192.0.2.0/24"}}], "metrics": []},
         "image": {"repository": "registry.example/kvorum", "digest": f"sha256:{'0' * 64}", "pullSecrets": ["pull"]},
@@ -117,7 +121,12 @@ REFUSED: list[tuple[Json, str]] = [
     ({"newCluster": False}, "tls.peer.existingSecret"),
     ({"podCount": 2}, "cannot run 3 members in 2 pods"),
     ({"clusterSize": 5}, "cannot run 5 members in 3 pods"),
-    ({"ingress": ON}, "set ingress.host"),
+    ({"ingress": ON} | ANONYMOUS, "set ingress.host"),
+    ({"ingress": INGRESS}, "Ingress has no login"),
+    ({"ingress": INGRESS, "tls": MUTUAL_TLS}, "Ingress has no login"),
+    ({"service": {"type": "NodePort"}}, "NodePort has no login"),
+    ({"service": BALANCER}, "LoadBalancer has no login"),
+    ({"service": BALANCER | {"loadBalancerSourceRanges": ["0.0.0.0/0"]}}, "LoadBalancer has no login"),
     ({"standby": {"of": ["west.example"]}}, "standby"),
     ({"standby": SITE_USER}, "set standby.of"),
     ({"standby": OTHER_SITE | {"user": "site"}}, "need each other"),
@@ -126,17 +135,17 @@ REFUSED: list[tuple[Json, str]] = [
 
 # Values, and a part of each warning.
 SYNCED: Json = PEER | {"newCluster": False}
-BALANCER = {"type": "LoadBalancer"}
 WARNED: list[tuple[Json, list[str]]] = [
     ({}, ["Set newCluster=false", "another peer authority"]),
     (SYNCED | {"storage": {"whenScaled": "Delete"}, "clusterSize": 1}, ["more pods", "whenScaled=Delete is ignored"]),
     (SYNCED | {"allowShorterHistory": True}, ["allowShorterHistory is true"]),
-    (SYNCED | {"service": BALANCER}, ["LoadBalancer is open"]),
-    (SYNCED | {"service": BALANCER | {"loadBalancerSourceRanges": ["0.0.0.0/0"]}}, ["LoadBalancer is open"]),
+    (SYNCED | {"service": BALANCER} | ANONYMOUS, []),
+    (SYNCED | {"service": BALANCER, "tls": MUTUAL_TLS}, []),
     (SYNCED | {"service": BALANCER, "auth": ROOT_USER}, ["LoadBalancer has no TLS"]),
     (SYNCED | {"service": BALANCER | RANGES}, []),
     (SYNCED | {"standby": OTHER_SITE}, ["neither copy nor fence"]),
-    (SYNCED | {"ingress": INGRESS}, ["Ingress is open", "Add the ingress controller"]),
+    (SYNCED | {"ingress": INGRESS, "auth": ROOT_USER}, ["Add the ingress controller"]),
+    (SYNCED | {"ingress": INGRESS} | ANONYMOUS, ["Add the ingress controller"]),
 ]
 
 # With these, the chart has a pod of each kind.

@@ -2,9 +2,7 @@
 {{- define "kvorum.warnings" -}}
 {{- $size := include "kvorum.size" . | int }}
 {{- $offline := include "kvorum.offline" . }}
-{{- $service := .Values.service }}
 {{- $ingress := .Values.ingress | default dict }}
-{{- $hasLogin := or .Values.auth.enabled .Values.tls.client.requireCertificate }}
 
 {{- if eq (mod $size 2) 0 }}
 {{ $size }} members tolerate no more failures than {{ sub $size 1 }}. Choose an odd number of replicas.
@@ -39,24 +37,22 @@ updateWhileUnready is true. Set it to false when the members are ready: until th
 {{- end }}
 {{- end }}
 
-{{- $ranges := $service.loadBalancerSourceRanges | default list }}
-{{- $isLimited := and (eq $service.type "LoadBalancer") $ranges (not (has "0.0.0.0/0" $ranges)) (not (has "::/0" $ranges)) }}
-{{- if and (ne $service.type "ClusterIP") (not $isLimited) }}
-{{- if not $hasLogin }}
-The {{ $service.type }} is open: anyone who reaches it can read and delete all keys. Set auth.enabled or tls.client.requireCertificate.
-{{- else if not (include "kvorum.clientSecret" .) }}
-The {{ $service.type }} has no TLS: passwords and values travel in plaintext. Set tls.client.
-{{- end }}
+{{- if and (include "kvorum.isServiceExposed" .) .Values.auth.enabled (not (include "kvorum.clientSecret" .)) }}
+The {{ .Values.service.type }} has no TLS: passwords and values travel in plaintext. Set tls.client.
 {{- end }}
 {{- if and (include "kvorum.hasOtherSite" .) .Values.networkPolicy.enabled (eq (toJson .Values.networkPolicy.clients) `[{"podSelector":{}}]`) }}
 The network policy admits only this namespace, so the other site can neither copy nor fence this one. Add it to networkPolicy.clients.
 {{- end }}
 {{- if $ingress.enabled }}
-{{- if not .Values.auth.enabled }}
-The Ingress is open: anyone who reaches it can read and delete all keys. Set auth.enabled, or a login in ingress.annotations.
-{{- end }}
 {{- if and .Values.networkPolicy.enabled (eq (toJson .Values.networkPolicy.clients) `[{"podSelector":{}}]`) }}
 The network policy admits only this namespace. Add the ingress controller to networkPolicy.clients.
 {{- end }}
 {{- end }}
+{{- end }}
+
+{{/* Whether the Service admits any address outside the Kubernetes cluster. */}}
+{{- define "kvorum.isServiceExposed" -}}
+{{- $ranges := .Values.service.loadBalancerSourceRanges | default list -}}
+{{- $isLimited := and (eq .Values.service.type "LoadBalancer") $ranges (not (has "0.0.0.0/0" $ranges)) (not (has "::/0" $ranges)) -}}
+{{- if and (ne .Values.service.type "ClusterIP") (not $isLimited) }}true{{ end -}}
 {{- end }}

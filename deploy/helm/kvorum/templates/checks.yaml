@@ -85,3 +85,13 @@
 {{- fail "a standby copies the users, and its Jobs must log in: set auth.enabled and auth.rootPasswordSecret" }}
 {{- end }}
 {{- end }}
+
+{{- if not (or .Values.auth.enabled .Values.allowAnonymousAccess) }}
+{{- if and (include "kvorum.isServiceExposed" .) (not .Values.tls.client.requireCertificate) }}
+{{- fail (printf "the %s has no login, so anyone who reaches it could read and delete all keys: set auth.enabled or tls.client.requireCertificate, or allowAnonymousAccess=true if that is meant" .Values.service.type) }}
+{{- end }}
+{{- /* A client certificate is no login here: the controller would present its own for every visitor. */}}
+{{- if (.Values.ingress | default dict).enabled }}
+{{- fail "the Ingress has no login, so anyone who reaches it could read and delete all keys: set auth.enabled, or allowAnonymousAccess=true if the controller asks for a login" }}
+{{- end }}
+{{- end }}
