@@ -1,4 +1,4 @@
-# Publishes a release from a tag such as v0.7.0: the files of tools/package/run, the images and the crates.
+# Publishes a release from a tag such as v0.8.0: the files of tools/package/run, the images and the crates.
 # The repository's environment `release` must have:
 #   variables  IMAGE_PREFIX (REGISTRY/NAMESPACE, in lower case), REGISTRY_USER
 #   secrets    REGISTRY_PASSWORD, CARGO_REGISTRY_TOKEN

@@ -3,7 +3,6 @@
 import gzip
 import http.client
 import os
-import subprocess
 import urllib.parse
 
 from page import PATIENCE, route
@@ -141,7 +140,7 @@ def check_page_without_inspect(page, store):
     page.sees("They run an older version")
 
 
-def check_page_with_undo(page, store, words_about_lease):
+def check_page_with_undo(page, store):
     good = store.put({"old/b": "3"})
     page.wait("the roles", lambda: sorted(page.column("Members", 1)) == ["follower", "follower", "leader"])
     page.go("keys", key="old/b")
@@ -154,7 +153,7 @@ def check_page_with_undo(page, store, words_about_lease):
     page.sees("Reverted 1 key")
     store.put({"old/lock": "mine"}, store.grant(600))
     page.go("keys", path="old/", tab="undo", to=str(good + 1))
-    page.sees(words_about_lease)
+    page.sees("live lease")
     assert store.values("old/") == {b"old/b": b"3", b"old/lock": b"mine"}
 
 
@@ -166,12 +165,7 @@ def test_members_of_the_last_release_are_shown_and_their_keys_edited(blank, stor
             served("ui", "--listen", "127.0.0.1:0", "--endpoints", old.endpoints()) as url,
         ):
             blank.open(url)
-            version = subprocess.check_output([released, "--version"], text=True).split()[1]
-            # 0.2.0 reports the version before it.
-            if version == "0.1.0":
-                check_page_without_inspect(blank, old)
-            else:
-                check_page_with_undo(blank, old, "runs kvorum 0.3.0" if version == "0.3.0" else "live lease")
+            check_page_with_undo(blank, old)
         return
     blank.open(store.url())
     blank.run(

@@ -46,8 +46,8 @@ def run(*command: str | Path, stdin: str = "") -> str:
 
 
 def released_chart(home: Path) -> Path:
-    """Unpacks the chart of 0.3.0 into `home`, with the files that it links to."""
-    commit = run(ROOT / "tools/release/commit", "0.3.0").strip()
+    """Unpacks the chart of the last release into `home`, with the files that it links to."""
+    commit = run(ROOT / "tools/release/commit").strip()
     run("git", "-C", ROOT, "archive", "--output", home / "released.tar", commit, "deploy")
     run("tar", "--extract", "--file", home / "released.tar", "--directory", home)
     return home / "deploy/helm/kvorum"

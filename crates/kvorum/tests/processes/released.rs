@@ -9,12 +9,14 @@
 //! the whole history, and `standby` holds the directory of a standby that lacks the last write.
 //! From 0.5.0 on, revisions have authors, in tables and in the log, and old versions of `replaced/` are in history segments.
 //! From 0.6.0 on, `recovered` holds the directory and the backup of another cluster, which `kvorum recover` took back by one write.
+//! From 0.7.0 on, `etcd` holds the directory and an export of a member with etcd's flags, whose data is in `member/kvorum`.
 //! `tools/release/fixtures` writes all of these.
 
 use std::path::{Path, PathBuf};
 
 use crate::cluster::{Cluster, Member, turn};
 use crate::http::request;
+use crate::member_folder::as_etcd;
 use crate::program::{Ran, command, run, try_run};
 
 const RELEASED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released");
@@ -56,6 +58,11 @@ fn unpack(version: &Path, to: &Path) {
     for line in std::fs::read_to_string(version.join("sizes")).unwrap().lines() {
         let (bytes, name) = line.split_once(' ').unwrap();
         let to = to.join(name.strip_prefix("member/").unwrap());
+        // Git keeps no empty directory.
+        if name.ends_with('/') {
+            std::fs::create_dir_all(to).unwrap();
+            continue;
+        }
         std::fs::create_dir_all(to.parent().unwrap()).unwrap();
         std::fs::copy(version.join(name), &to).unwrap();
         let file = std::fs::OpenOptions::new().write(true).open(&to).unwrap();
@@ -95,7 +102,10 @@ async fn check_whole(version: &Path, member: &Member) {
         ran.stdout
     };
     let stored = |name: &str| std::fs::read_to_string(version.join(name)).unwrap();
-    assert_eq!(ask(&["export", "-"]).await, stored("export.jsonl"));
+    assert_eq!(
+        ask(&["export", "-", "--include-leased"]).await,
+        stored("export.jsonl")
+    );
     assert_eq!(ask(&["history", "key/20"]).await, stored("history"));
     if version.join("hashkv").exists() {
         let printed = ask(&["etcdctl", "endpoint", "hashkv"]).await;
@@ -136,7 +146,7 @@ async fn check_compaction(version: &Path, member: &Member) {
     ask(&["defrag"]).await;
 
     let export = std::fs::read_to_string(version.join("export.jsonl")).unwrap();
-    assert_eq!(ask(&["export", "-"]).await, export);
+    assert_eq!(ask(&["export", "-", "--include-leased"]).await, export);
     for (key, history) in [("authors/key", AUTHORS), ("replaced/07", REPLACED)] {
         let left = ask(&["history", key, "--authors"]).await;
         assert_eq!(left.trim_end(), history.lines().next_back().unwrap());
@@ -168,6 +178,28 @@ async fn released_data_directory_opens_whole() {
 }
 
 #[tokio::test]
+async fn released_data_directory_with_etcds_layout_opens_whole() {
+    let mut directories: Vec<PathBuf> = versions().iter().map(|version| version.join("etcd")).collect();
+    directories.retain(|directory| directory.exists());
+    assert!(!directories.is_empty());
+    for directory in directories {
+        let _turn = turn().await;
+        let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        let mut member = Member::new("d", dir.path(), &[]);
+        unpack(&directory, &member.data_dir);
+        assert!(member.data_dir.join("member/kvorum/identity").exists());
+        member.start_as(as_etcd(&member, &[&member]));
+        wait_until_ready(&mut member).await;
+        let export = run(&["export", "-", "--include-leased", "--endpoints", &member.client]).await;
+        assert_eq!(
+            export,
+            std::fs::read_to_string(directory.join("export.jsonl")).unwrap()
+        );
+        member.client().put("after", "upgraded").await.unwrap();
+    }
+}
+
+#[tokio::test]
 async fn released_snapshot_and_export_are_read_whole() {
     for version in versions() {
         let (turn, dir) = (
@@ -188,6 +220,7 @@ async fn released_snapshot_and_export_are_read_whole() {
             to,
             "--name",
             "restored",
+            "--keep-revisions",
         ];
         run(&restore).await;
         let mut cluster = Cluster::of(vec![restored, empty], dir, turn);
@@ -199,8 +232,15 @@ async fn released_snapshot_and_export_are_read_whole() {
 
         let at = cluster.members[1].client.as_str();
         let export = version.join("export.jsonl");
-        run(&["import", export.to_str().unwrap(), "--endpoints", at]).await;
-        let again = run(&["export", "-", "--endpoints", at]).await;
+        run(&[
+            "import",
+            export.to_str().unwrap(),
+            "--include-leased",
+            "--endpoints",
+            at,
+        ])
+        .await;
+        let again = run(&["export", "-", "--include-leased", "--endpoints", at]).await;
         assert_eq!(again, std::fs::read_to_string(export).unwrap());
     }
 }

@@ -150,7 +150,7 @@ async fn change_is_audited_and_a_password_may_end_with_a_line_end() {
 
 mod upgrade {
     use super::*;
-    use crate::upgrade::{Release, release, released};
+    use crate::upgrade::released;
 
     #[tokio::test]
     #[ignore = "needs the program of the last release"]
@@ -162,14 +162,7 @@ mod upgrade {
         member.start_as(released(&member.command(&[])));
         member.wait_for_status().await;
         member.client().put("k", "v").await.unwrap();
-        if release().await < Release::V0_4 {
-            settings(member, &[]).await.failed(1, &["0.4.0 or newer"]);
-        } else {
-            assert_eq!(values(member).await[0], 3_600_000);
-            settings(member, &["set", "quota", "1GiB"])
-                .await
-                .failed(1, &["before 0.7.0"]);
-        }
+        assert_eq!(values(member).await[0], 3_600_000);
         member.kill().await;
         member.start();
         member.wait_for_status().await;

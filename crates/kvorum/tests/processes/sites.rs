@@ -873,15 +873,11 @@ async fn copying_and_fencing_are_two_rights() {
 
 mod upgrade {
     use super::*;
-    use crate::upgrade::{Release, release, released};
+    use crate::upgrade::released;
 
     #[tokio::test]
     #[ignore = "needs the program of the last release"]
     async fn standby_is_upgraded_first_rolls_back_and_switches_with_a_released_primary() {
-        // Earlier releases have no sites.
-        if release().await < Release::V0_4 {
-            return;
-        }
         let (_turn, dir) = (turn().await, scratch());
         let mut primary = Member::new("a", dir.path(), &[]);
         primary.start_as(released(&primary.command(&[])));

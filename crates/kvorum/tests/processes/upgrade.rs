@@ -1,6 +1,6 @@
 //! Members of a release are upgraded one at a time while clients write, go back, and are upgraded for good.
 //!
-//! `KVORUM_TEST_RELEASED` names the program of a release from 0.2.0 on; `tools/release/build` builds them.
+//! `KVORUM_TEST_RELEASED` names the program of the last release; `tools/release/build` builds it.
 
 mod roots;
 mod sites;
@@ -41,32 +41,6 @@ pub fn released(command: &Command) -> Command {
     released.stdin(Stdio::null());
     clean(&mut released);
     released
-}
-
-/// The releases from which the tests can start.
-#[derive(Clone, Copy, PartialEq, PartialOrd)]
-pub enum Release {
-    /// Has no `upgrade`, no Inspect service and no value files.
-    V0_2,
-    /// Has no `settings` and no sites, and its `undo` ignores leases.
-    V0_3,
-    V0_4,
-    V0_5,
-    V0_6,
-}
-
-/// The release that `KVORUM_TEST_RELEASED` names.
-pub async fn release() -> Release {
-    let printed = Ran::of(released(&command(["--version"]))).await.stdout;
-    match printed.split_whitespace().nth(1) {
-        // 0.2.0 reports the version before it.
-        Some("0.1.0") => Release::V0_2,
-        Some("0.3.0") => Release::V0_3,
-        Some("0.4.0") => Release::V0_4,
-        Some("0.5.0") => Release::V0_5,
-        Some("0.6.0") => Release::V0_6,
-        _ => panic!("unknown release: {printed}"),
-    }
 }
 
 struct Upgrade {
@@ -229,13 +203,6 @@ impl Upgrade {
     }
 }
 
-fn has_value_files(member: &Member) -> bool {
-    let generations = std::fs::read_dir(member.data_dir.join("store")).unwrap();
-    generations
-        .flatten()
-        .any(|generation| generation.path().join("values").exists())
-}
-
 fn txn(ops: impl IntoIterator<Item = Request>) -> TxnRequest {
     TxnRequest {
         success: ops
@@ -251,12 +218,7 @@ fn txn(ops: impl IntoIterator<Item = Request>) -> TxnRequest {
 async fn released_cluster_is_upgraded_held_taken_back_and_finished() {
     let mut upgrade = Upgrade::of_released_cluster().await;
     upgrade.replace(0, Version::Old, 0).await;
-    let is_0_2 = release().await == Release::V0_2;
-    if is_0_2 {
-        upgrade.ask("hold").await.failed(1, &["upgrade one member"]);
-    } else {
-        upgrade.shows("No upgrade is in progress").await;
-    }
+    upgrade.shows("No upgrade is in progress").await;
 
     upgrade.replace(0, Version::New, 0).await;
     upgrade.shows("waits for the new version on n").await;
@@ -302,7 +264,6 @@ async fn released_cluster_is_upgraded_held_taken_back_and_finished() {
     }
     upgrade.shows("can roll back.\nIt is held").await;
     assert_eq!(upgrade.levels().await, (old_level, new_level));
-    assert_eq!(upgrade.cluster.members.iter().any(has_value_files), !is_0_2);
     assert!(
         upgrade
             .ask("finish")
@@ -319,10 +280,6 @@ async fn released_cluster_is_upgraded_held_taken_back_and_finished() {
     // There is no way back: the released version stops, and says why.
     let mut cluster = upgrade.cluster;
     let member = &mut cluster.members[0];
-    eventually("large values have files", PATIENCE, async || {
-        has_value_files(member).then_some(())
-    })
-    .await;
     member.terminate();
     assert!(member.ended(PATIENCE).await.success());
     member.start_as(released(&member.command(&[])));
@@ -387,20 +344,12 @@ async fn released_member_with_another_history_is_to_be_replaced_and_not_upgraded
     for member in &mut cluster.members[..2] {
         keep_copy(member).await;
     }
-    // Version 0.3.0 sees only a difference of terms, so the lost history needs several.
-    for _ in 0..3 {
-        for member in &mut cluster.members {
-            if member.is_running() {
-                member.kill().await;
-            }
-        }
-        for member in &mut cluster.members {
-            member.start_as(released(&member.command(&[])));
-        }
-        cluster.members[2].client().put("lost", "1").await.unwrap();
-        cluster.members[2].terminate();
-        cluster.members[2].end(PATIENCE).await;
+    for member in &mut cluster.members {
+        member.start_as(released(&member.command(&[])));
     }
+    cluster.members[2].client().put("lost", "1").await.unwrap();
+    cluster.members[2].terminate();
+    cluster.members[2].end(PATIENCE).await;
     for member in &mut cluster.members[..2] {
         put_back(member).await;
     }
@@ -411,22 +360,7 @@ async fn released_member_with_another_history_is_to_be_replaced_and_not_upgraded
     }
     let diverged = &mut cluster.members[2];
     diverged.start_as(released(&diverged.command(&[])));
-    if release().await >= Release::V0_4 {
-        // The member compares its history with those of its upgraded peers, and stops by itself.
-        assert!(!diverged.ended(PATIENCE).await.success());
-        assert!(diverged.data_dir.join("other-history").exists());
-        return;
-    }
-    for words in [&["status"][..], &["upgrade", "finish"]] {
-        eventually("the advice names the replacement", PATIENCE, async || {
-            for member in &cluster.members[..2] {
-                let ran = try_run(&[words, &["--endpoints", &member.client]].concat()).await;
-                if ran.code != Some(0) && (ran.stdout + &ran.stderr).contains("kvorum member replace n3") {
-                    return Some(());
-                }
-            }
-            None
-        })
-        .await;
-    }
+    // The member compares its history with those of its upgraded peers, and stops by itself.
+    assert!(!diverged.ended(PATIENCE).await.success());
+    assert!(diverged.data_dir.join("other-history").exists());
 }

@@ -19,13 +19,14 @@ use kvorum_store::Store;
 use super::*;
 use kvorum_testkit::Random;
 
-const LOGS: [&[u8]; 6] = [
+const LOGS: [&[u8]; 7] = [
     include_bytes!("level-1.log"),
     include_bytes!("level-4.log"),
     include_bytes!("level-6.log"),
     include_bytes!("level-7.log"),
     include_bytes!("level-8.log"),
     include_bytes!("level-9.log"),
+    include_bytes!("level-10.log"),
 ];
 const ENTRIES: u64 = 700;
 

@@ -1,40 +1,27 @@
-//! A root at the top rolls back to the release, which refuses a root below `member/`.
+//! With etcd's flags, a directory rolls back to the release, whichever version has created it.
 
 use tempfile::TempDir;
 use tokio::process::Command;
 
-use super::{Release, release, released};
+use super::released;
 use crate::cluster::{Member, PATIENCE, turn};
-use crate::member_folder::{Machine, as_etcd};
+use crate::member_folder::{Machine, TO_OLD_ROOT, as_etcd};
 use crate::member_list::three;
-use crate::program::{Ran, clean, eventually, try_run};
+use crate::program::{clean, eventually, try_run};
 use crate::reference::tool;
 
 #[tokio::test]
 #[ignore = "needs a released program in KVORUM_TEST_RELEASED"]
-async fn directory_of_the_release_keeps_its_root_and_rolls_back() {
-    let mut machine = Machine::new().await;
-    machine.serves_as(released(&machine.command()), 0).await;
-    // Earlier releases create no such folder, and their directories open without it.
-    if release().await >= Release::V0_4 {
-        machine.shell("rm -r data/member").await;
-        machine.follow("to keep the data").await;
+async fn directory_of_the_release_rolls_back_with_either_root() {
+    for is_root_at_top in [false, true] {
+        let mut machine = Machine::new().await;
+        machine.serves_as(released(&machine.command()), 0).await;
+        if is_root_at_top {
+            machine.shell(TO_OLD_ROOT).await;
+        }
+        machine.serves(1).await;
+        machine.serves_as(released(&machine.command()), 2).await;
     }
-    machine.serves(1).await;
-    machine.serves_as(released(&machine.command()), 2).await;
-}
-
-#[tokio::test]
-#[ignore = "needs a released program in KVORUM_TEST_RELEASED"]
-async fn release_refuses_a_root_below_member() {
-    let mut machine = Machine::new().await;
-    machine.serves(0).await;
-    let refused = Ran::of(released(&machine.command())).await;
-    assert!(
-        refused.code == Some(1) && !refused.stderr.contains("unswap"),
-        "{refused:?}"
-    );
-    machine.serves(1).await;
 }
 
 #[tokio::test]
@@ -79,10 +66,6 @@ async fn member_that_joins_during_the_upgrade_rolls_back() {
 #[tokio::test]
 #[ignore = "needs a released program in KVORUM_TEST_RELEASED, and tools/etcd-ref/build"]
 async fn member_that_migrates_late_into_a_cluster_of_the_release_rolls_back() {
-    // Every level below 10 leads to the same root, so one release is enough.
-    if release().await < Release::V0_6 {
-        return;
-    }
     let mut cluster = three().await;
     let entries: Vec<&Member> = cluster.members.iter().collect();
     let commands = [0, 1, 2].map(|at| as_etcd(entries[at], &entries));

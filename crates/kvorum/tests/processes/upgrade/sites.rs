@@ -2,7 +2,7 @@
 
 use kvorum_client::proto::v1::SiteRole;
 
-use super::{Release, Version, release, released};
+use super::{Version, released};
 use crate::cluster::{Member, turn};
 use crate::sites::{caught_up, done, new_standby, scratch, until};
 
@@ -34,9 +34,6 @@ async fn check_copy(standby: &Member, primary: &Member) {
 #[tokio::test]
 #[ignore = "needs the program of the last release"]
 async fn released_site_and_upgraded_site_copy_and_switch_both_ways() {
-    if release().await < Release::V0_4 {
-        return;
-    }
     let _turn = turn().await;
     for (east_version, west_version) in [(Version::New, Version::Old), (Version::Old, Version::New)] {
         let dir = scratch();
