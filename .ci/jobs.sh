@@ -25,7 +25,7 @@ resume_except() {
         echo 'warning: the checkout has uncommitted changes, so this run neither resumes nor records its steps' >&2
         return
     fi
-    settings=$(env | sed -nE '/^(KVORUM|UPGRADE_FROM=|PYTEST_)/p' | LC_ALL=C sort | git hash-object --stdin)
+    settings=$(env | sed -nE '/^(KVORUM|PYTEST_)/p' | LC_ALL=C sort | git hash-object --stdin)
     passed=$logs/passed/$commit-${settings:0:8}
     repeated=" $* "
     mkdir -p "$passed"

@@ -75,10 +75,10 @@ class Gate(unittest.TestCase):
         self.assertEqual(self.steps("release format", 0), {"format"})
 
     def test_changed_checkout_neither_resumes_nor_records(self) -> None:
-        self.steps("release format names", 1, EDITING="names")
-        self.assertEqual(self.steps("release format names", 0), {"format", "names"})
+        self.steps("release format macos", 1, EDITING="macos")
+        self.assertEqual(self.steps("release format macos", 0), {"format", "macos"})
         (self.root / "edited").unlink()
-        self.assertEqual(self.steps("release format names", 0), {"names"})
+        self.assertEqual(self.steps("release format macos", 0), {"macos"})
 
     def test_missing_advisories_fail_only_where_they_are_required(self) -> None:
         for line in ("", "release dependencies"):

@@ -1,4 +1,4 @@
-"""Checks the manual in the repository and as a built book: `check.py BOOK COMMIT_OF_LAST_RELEASE`."""
+"""Checks the manual in the repository and as a built book: `check.py BOOK`."""
 
 import re
 import subprocess
@@ -9,14 +9,13 @@ from html.parser import HTMLParser
 from pathlib import Path
 from urllib.parse import unquote, urlsplit
 
-from pages import CHECKOUT, MOVED, SUMMARY, Link, chapters, links, moves, url_in_book
+from pages import CHECKOUT, SUMMARY, Link, chapters, links, url_in_book
 
 GUARANTEES = "docs/guarantees.md"
 CONTRIBUTORS_PART = "\n# For contributors\n"
 
 FENCED_CODE = re.compile(r"^ *```.*?^ *```", re.MULTILINE | re.DOTALL)
 HEADING = re.compile(r"^#+ +(.+)$", re.MULTILINE)
-KEPT_ANCHOR = re.compile(r'<a id="([^"]+)"></a>')
 NAMED_PAGE = r"\bdocs/[A-Za-z0-9_/-]+\.md(#[a-z0-9_-]+)?"
 NAMED_TEST = re.compile(r"\[`(?P<name>\w+)`\]\((?P<file>[^)]+\.rs)\)")
 
@@ -55,10 +54,8 @@ def repository_faults(checkout: Path) -> Iterator[str]:
     for page in git_grep(checkout, "--files-with-matches", "", "--", "*.md"):
         for link in links(page, (checkout / page).read_text()):
             yield from link_faults(checkout, page, link)
-    for link in moves(checkout).values():
-        yield from link_faults(checkout, MOVED, link)
-    # The list of moves and the tests of this check name missing pages on purpose.
-    excluded = [":!*.md", f":!{MOVED}", ":!tools/manual/test_*"]
+    # The tests of this check name missing pages on purpose.
+    excluded = [":!*.md", ":!tools/manual/test_*"]
     for line in git_grep(checkout, "--only-matching", NAMED_PAGE, "--", *excluded):
         origin, _, target = line.rpartition(":")
         path, _, anchor = target.partition("#")
@@ -71,31 +68,6 @@ def summary_faults(checkout: Path) -> Iterator[str]:
         page = file.relative_to(checkout).as_posix()
         if page not in listed:
             yield f"{page}: the page is not in the book (add it to {SUMMARY})"
-
-
-def released_link_faults(checkout: Path, release: str) -> Iterator[str]:
-    """Runbooks and bookmarks link to the last release's pages for users, so each address stays or is redirected."""
-
-    def released(page: str) -> str:
-        return subprocess.check_output(["git", "show", f"{release}:{page}"], cwd=checkout, text=True)
-
-    def all_anchors(text: str) -> set[str]:
-        return anchors(text).union(KEPT_ANCHOR.findall(text))
-
-    moved = moves(checkout)
-    pages = {link.path for link in links(SUMMARY, released(SUMMARY))}
-    for page in sorted(pages.difference(pages_for_contributors(checkout))):
-        whole_page = Link(page, "")
-        file = checkout / moved.get(whole_page, whole_page).path
-        if not file.exists():
-            yield f"{page}: the last release has this page (add its new place to {MOVED})"
-            continue
-        text = released(page)
-        # An unknown anchor opens the top of the page, which suits a title and a former list of links.
-        dispensable = anchors(text.partition("\n")[0]) | {"see-also"}
-        for anchor in sorted(all_anchors(text) - dispensable - all_anchors(file.read_text())):
-            if Link(page, anchor) not in moved:
-                yield f"{page}: the last release has #{anchor} (add its new place to {MOVED})"
 
 
 def pages_for_contributors(checkout: Path) -> list[str]:
@@ -160,12 +132,10 @@ def book_faults(book: Path) -> Iterator[str]:
 
 def main() -> None:
     book = Path(sys.argv[1])
-    release = sys.argv[2]
     faults = [
         *summary_faults(CHECKOUT),
         *repository_faults(CHECKOUT),
         *guarantee_faults(CHECKOUT),
-        *released_link_faults(CHECKOUT, release),
         *book_faults(book),
         *search_faults(CHECKOUT, book),
     ]

@@ -5,14 +5,12 @@ Paths are relative to the checkout, with forward slashes.
 
 import posixpath
 import re
-import tomllib
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
 CHECKOUT = Path(__file__).resolve().parents[2]
 SUMMARY = "docs/SUMMARY.md"
-MOVED = "tools/manual/moved.toml"
 PICTURES = (".png", ".svg")
 
 # Code comes first, so that what looks like a link inside it is passed over.
@@ -52,12 +50,6 @@ def replace_links(page: str, text: str, new_target: Callable[[Link], str]) -> st
 
 def chapters(checkout: Path) -> list[str]:
     return [link.path for link in links(SUMMARY, (checkout / SUMMARY).read_text())]
-
-
-def moves(checkout: Path) -> dict[Link, Link]:
-    """The present place of each released page or heading that has moved."""
-    table: dict[str, str] = tomllib.loads((checkout / MOVED).read_text())
-    return {resolve("", old): resolve("", new) for old, new in table.items()}
 
 
 def url_in_book(page: str) -> str:

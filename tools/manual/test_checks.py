@@ -6,13 +6,10 @@ import unittest
 from pathlib import Path
 
 import check
-from pages import MOVED
-from redirects import redirects
 from stage import stage
 from transcript import Block, Mismatch, Terminal
 
 SOUND = {
-    MOVED: "",
     "docs/SUMMARY.md": "[Home](README.md)\n- [Kept](guarantees.md)\n# For contributors\n- [Notes](../NOTES.md)\n",
     "docs/README.md": "# Home\n\n## The `top` list\n\n[a](../NOTES.md#notes), `[b](code.md)`\n",
     "docs/guarantees.md": "# Guarantees\n\n### Kept\n\n[`is_kept`](../src/kept.rs)\n",
@@ -56,36 +53,6 @@ class Checks(unittest.TestCase):
         for target, faults in [("a.html#here", 0), ("a.html#gone", 1), ("gone.html", 1), ("../outside.html", 1)]:
             files = {"book/index.html": f'<a href="{target}">', "book/a.html": '<p id="here">', "outside.html": ""}
             self.assertEqual(len(list(check.book_faults(self.directory(files) / "book"))), faults, target)
-
-    def test_released_pages_for_users_keep_their_anchors(self):
-        checkout = self.directory(SOUND)
-        save_tree = "git init --quiet && git add . && git write-tree"
-        release = subprocess.check_output(save_tree, shell=True, cwd=checkout, text=True).strip()
-        page = checkout / "docs/README.md"
-
-        (checkout / "NOTES.md").write_text("# Renamed\n")
-        page.write_text('# Home\n\n<a id="the-top-list"></a>[Moved](guarantees.md)\n')
-        self.assertEqual(list(check.released_link_faults(checkout, release)), [])
-
-        page.write_text("# Home\n")
-        [found] = check.released_link_faults(checkout, release)
-        self.assertIn("has #the-top-list", found)
-
-        page.unlink()
-        [found] = check.released_link_faults(checkout, release)
-        self.assertIn("has this page", found)
-
-        moved_page = '"docs/README.md" = "docs/guarantees.md"\n'
-        (checkout / MOVED).write_text(moved_page)
-        [found] = check.released_link_faults(checkout, release)
-        self.assertIn("has #the-top-list", found)
-
-        (checkout / MOVED).write_text(moved_page + '"docs/README.md#the-top-list" = "docs/guarantees.md#kept"')
-        self.assertEqual(list(check.released_link_faults(checkout, release)), [])
-
-    def test_redirects_are_relative_to_the_old_page(self):
-        checkout = self.directory({MOVED: '"docs/more/old.md#a" = "docs/README.md#b"'})
-        self.assertEqual(list(redirects(checkout)), ['"/more/old.html#a" = "../index.html#b"'])
 
     def test_search_finds_only_pages_for_users(self):
         for url, faults in [("guarantees.html#kept", 0), ("repository/NOTES.html#notes", 1)]:
