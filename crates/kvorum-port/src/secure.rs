@@ -3,10 +3,11 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kvorum_tls::ServerTls;
+use kvorum_tls::{RevocationCheck, ServerTls};
 use rustls::ServerConfig;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -118,6 +119,7 @@ impl Handshake {
         Ok(Negotiated::Tls(SecureStream {
             secured: Secured { user },
             stream: Box::new(stream),
+            revocation: RevocationCheck::new(&self.tls).map(Box::new),
         }))
     }
 }
@@ -133,6 +135,25 @@ pub(crate) enum Negotiated {
 pub(crate) struct SecureStream {
     pub(crate) stream: Box<TlsStream<TcpStream>>,
     pub(crate) secured: Secured,
+    revocation: Option<Box<RevocationCheck>>,
+}
+
+impl SecureStream {
+    /// The stream, for a read or a write.
+    ///
+    /// # Errors
+    /// The client's certificate was revoked after the handshake.
+    pub(crate) fn unless_revoked(&mut self) -> io::Result<Pin<&mut TlsStream<TcpStream>>> {
+        let (socket, session) = self.stream.get_ref();
+        if let Some(revocation) = &mut self.revocation
+            && revocation.is_revoked(session.peer_certificates().unwrap_or_default())
+        {
+            let client = socket.peer_addr()?;
+            tracing::warn!("closed the connection of {client}: its certificate was revoked");
+            return Err(io::ErrorKind::PermissionDenied.into());
+        }
+        Ok(Pin::new(&mut self.stream))
+    }
 }
 
 /// Tells a plaintext client that the port requires TLS. An HTTP/2 client gets a GOAWAY frame. Any other client gets an

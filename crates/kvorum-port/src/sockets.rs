@@ -319,7 +319,7 @@ impl AsyncRead for Connection {
     ) -> Poll<io::Result<()>> {
         match &mut *self {
             Connection::Tcp(stream) => Pin::new(stream).poll_read(context, buffer),
-            Connection::Tls(secure) => Pin::new(&mut secure.stream).poll_read(context, buffer),
+            Connection::Tls(secure) => secure.unless_revoked()?.poll_read(context, buffer),
             Connection::Unix(stream) => Pin::new(stream).poll_read(context, buffer),
         }
     }
@@ -333,7 +333,7 @@ impl AsyncWrite for Connection {
     ) -> Poll<io::Result<usize>> {
         match &mut *self {
             Connection::Tcp(stream) => Pin::new(stream).poll_write(context, bytes),
-            Connection::Tls(secure) => Pin::new(&mut secure.stream).poll_write(context, bytes),
+            Connection::Tls(secure) => secure.unless_revoked()?.poll_write(context, bytes),
             Connection::Unix(stream) => Pin::new(stream).poll_write(context, bytes),
         }
     }
@@ -345,7 +345,7 @@ impl AsyncWrite for Connection {
     ) -> Poll<io::Result<usize>> {
         match &mut *self {
             Connection::Tcp(stream) => Pin::new(stream).poll_write_vectored(context, slices),
-            Connection::Tls(secure) => Pin::new(&mut secure.stream).poll_write_vectored(context, slices),
+            Connection::Tls(secure) => secure.unless_revoked()?.poll_write_vectored(context, slices),
             Connection::Unix(stream) => Pin::new(stream).poll_write_vectored(context, slices),
         }
     }

@@ -41,6 +41,7 @@ pub use connector::{Connector, Opening, Refused, open, open_to_member};
 pub use dialer::Dialer;
 pub use peers::{PeerOptions, PeerTls};
 pub use port::ServerTls;
+pub use port::revocation::RevocationCheck;
 pub use server::{ServerOptions, Version};
 pub use silence::{Pings, SilenceLimited};
 

@@ -1,5 +1,7 @@
 //! The server side of TLS: the certificate of a port, and the checks of client certificates.
 
+pub(crate) mod revocation;
+
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -316,6 +318,7 @@ impl Reported {
 #[derive(Debug)]
 pub struct ServerTls {
     config: Fresh<Loaded>,
+    has_revocations: bool,
     names_users: bool,
     takes_plaintext: bool,
     checks_origin: bool,
@@ -347,6 +350,7 @@ impl ServerTls {
     pub(crate) fn of(port: Port) -> Result<ServerTls, String> {
         let files = port.files();
         Ok(ServerTls {
+            has_revocations: port.revocations.is_some(),
             config: Fresh::open(files, move |is_reload| port.load(is_reload))?,
             names_users: false,
             takes_plaintext: false,

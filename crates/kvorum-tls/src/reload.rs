@@ -1,4 +1,4 @@
-//! Reloads configuration files when they change. New connections use the new files; open connections are not affected.
+//! Reloads configuration files when they change. New connections use the new files.
 
 use std::fmt;
 use std::os::unix::fs::MetadataExt;
@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Minimum interval between two checks of the files. They are checked only when there are new connections.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+/// Minimum interval between two checks of the files. They are checked only when a connection asks for them.
+pub(crate) const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Identifies one version of a file: inode, size, and time of the last change.
 type Stamp = Option<(u64, u64, i64, i64)>;

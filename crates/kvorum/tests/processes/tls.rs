@@ -1,5 +1,7 @@
 //! Clients over TLS: what is answered with and without certificates, who they name, and how they are replaced.
 
+mod revocation;
+
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
