@@ -82,8 +82,11 @@ initialSnapshot:
   # Any source of a pod's volume, such as {persistentVolumeClaim: {claimName: backups}}. All members mount it, so with
   # a ReadWriteOnce claim install one replica, and clear `path` when you add the others.
   volume: {}
-  # Added to the revision; drops the history. Set 1000000000 if clients have seen later revisions than the snapshot.
+  # The cluster goes on from a higher revision, without the history, so that watchers start over. 0 derives that
+  # revision from the clock; another number is added to the snapshot's revision.
   revisionBump: 0
+  # Keep the revision and the history instead. For a migration, in which the old cluster takes no later writes.
+  keepRevisions: false
 
 # The other site of a pair in two regions. A new release with these values becomes its standby. Only then give them to
 # the first release too, so that `kvorum promote` can switch. A switch changes no value. See docs/reference/helm.md.

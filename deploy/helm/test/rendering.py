@@ -114,6 +114,7 @@ REFUSED: list[tuple[Json, str]] = [
     ({"tls": {"client": ISSUER | {"existingSecret": "tls"}}}, "set only one"),
     ({"tls": {"client": {"requireCertificate": True}}}, "needs TLS"),
     ({"initialSnapshot": {"path": "a.db"}}, "set initialSnapshot.volume"),
+    ({"initialSnapshot": {"keepRevisions": True, "revisionBump": 1}}, "exclude each other"),
     ({"backup": {"to": "daily"}}, "set backup.volume"),
     ({"backup": {"to": "s3://a/b"}, "initialBackup": {"from": "s3://a/b/"}}, "set another backup.to"),
     ({"metrics": {"alerts": ON}}, "set metrics.podMonitor.enabled=true"),

@@ -62,6 +62,10 @@
 {{- fail "initialSnapshot.path needs the volume that has the file: set initialSnapshot.volume" }}
 {{- end }}
 
+{{- if and .Values.initialSnapshot.keepRevisions (int64 .Values.initialSnapshot.revisionBump) }}
+{{- fail "initialSnapshot.keepRevisions and initialSnapshot.revisionBump exclude each other: set only one" }}
+{{- end }}
+
 {{- if or .Values.initialSnapshot.path .Values.initialBackup.from }}
 {{- if and (include "kvorum.resumes" .) (not .Values.clusterToken) }}
 {{- fail (printf "cannot start from a snapshot or a backup: the claims %s-%s-N of an earlier installation exist (delete them, set another storage.name, or clear initialSnapshot.path and initialBackup.from to go on with their data)" .Values.storage.name (include "kvorum.fullname" .)) }}
