@@ -15,6 +15,9 @@ x-member: &member
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
+  environment:
+    # The ports are published on loopback, where a web page could reach them by DNS rebinding.
+    KVORUM_HOST_WHITELIST: localhost
   # A leader hands over and connections are drained, which takes at most 10 s.
   stop_grace_period: 15s
   healthcheck:
@@ -28,8 +31,8 @@ services:
     <<: *member
     command: [--id=node-1, --port=8080, --http-port=9090, --data-dir=/data, "--peers=node-2,node-3"]
     ports:
-      - "8081:8080"
-      - "9091:9090"
+      - "127.0.0.1:8081:8080"
+      - "127.0.0.1:9091:9090"
     volumes:
       - node_1:/data
 
@@ -37,8 +40,8 @@ services:
     <<: *member
     command: [--id=node-2, --port=8080, --http-port=9090, --data-dir=/data, "--peers=node-1,node-3"]
     ports:
-      - "8082:8080"
-      - "9092:9090"
+      - "127.0.0.1:8082:8080"
+      - "127.0.0.1:9092:9090"
     volumes:
       - node_2:/data
 
@@ -46,8 +49,8 @@ services:
     <<: *member
     command: [--id=node-3, --port=8080, --http-port=9090, --data-dir=/data, "--peers=node-1,node-2"]
     ports:
-      - "8083:8080"
-      - "9093:9090"
+      - "127.0.0.1:8083:8080"
+      - "127.0.0.1:9093:9090"
     volumes:
       - node_3:/data
 

@@ -12,6 +12,8 @@ x-environment: &environment
   BADGER_ENTRY_PATH: /data/entry
   BADGER_STATE_PATH: /data/state
   BADGER_KV_PATH: /data/kv
+  # The ports are published on loopback, where a web page could reach them by DNS rebinding.
+  KVORUM_HOST_WHITELIST: localhost
 
 x-image: &image
   image: raft-kv-store:latest
@@ -41,9 +43,9 @@ services:
       <<: *environment
       RAFT_ID: "1"
     ports:
-      - "6001:6000"
-      - "7001:7000"
-      - "8001:8000"
+      - "127.0.0.1:6001:6000"
+      - "127.0.0.1:7001:7000"
+      - "127.0.0.1:8001:8000"
     volumes:
       - raft_data_1:/data
 
@@ -54,9 +56,9 @@ services:
       <<: *environment
       RAFT_ID: "2"
     ports:
-      - "6002:6000"
-      - "7002:7000"
-      - "8002:8000"
+      - "127.0.0.1:6002:6000"
+      - "127.0.0.1:7002:7000"
+      - "127.0.0.1:8002:8000"
     volumes:
       - raft_data_2:/data
 
@@ -67,9 +69,9 @@ services:
       <<: *environment
       RAFT_ID: "3"
     ports:
-      - "6003:6000"
-      - "7003:7000"
-      - "8003:8000"
+      - "127.0.0.1:6003:6000"
+      - "127.0.0.1:7003:7000"
+      - "127.0.0.1:8003:8000"
     volumes:
       - raft_data_3:/data
 
@@ -80,9 +82,9 @@ services:
       <<: *environment
       RAFT_ID: "4"
     ports:
-      - "6004:6000"
-      - "7004:7000"
-      - "8004:8000"
+      - "127.0.0.1:6004:6000"
+      - "127.0.0.1:7004:7000"
+      - "127.0.0.1:8004:8000"
     volumes:
       - raft_data_4:/data
 
@@ -93,9 +95,9 @@ services:
       <<: *environment
       RAFT_ID: "5"
     ports:
-      - "6005:6000"
-      - "7005:7000"
-      - "8005:8000"
+      - "127.0.0.1:6005:6000"
+      - "127.0.0.1:7005:7000"
+      - "127.0.0.1:8005:8000"
     volumes:
       - raft_data_5:/data
 
@@ -113,7 +115,7 @@ services:
       - --only
       - --endpoints=raft-kv-1:7000,raft-kv-2:7000,raft-kv-3:7000,raft-kv-4:7000,raft-kv-5:7000
     ports:
-      - "3000:3000"
+      - "127.0.0.1:3000:3000"
 
   dozzle:
     image: amir20/dozzle:v8

@@ -7,6 +7,8 @@ metadata:
     app: raft-kv-store
 spec:
   type: LoadBalancer
+  # The members have neither TLS nor a login, so only private networks may reach them.
+  loadBalancerSourceRanges: [10.0.0.0/8, 172.16.0.0/12, 192.168.0.0/16]
   selector:
     app: raft-kv-store
   ports:

@@ -77,18 +77,18 @@ def raft_kv_store(project: Project) -> None:
     guest = project.guest
     containers = project.up()
     for port in (9091, 9092, 9093):
-        guest.run(f"curl -sSf 10.0.0.1:{port}/health 10.0.0.1:{port}/status")
-        guest.run(f"curl -sSf 10.0.0.1:{port}/metrics | grep -x 'etcd_server_has_leader 1'")
+        guest.run(f"curl -sSf 127.0.0.1:{port}/health 127.0.0.1:{port}/status")
+        guest.run(f"curl -sSf 127.0.0.1:{port}/metrics | grep -x 'etcd_server_has_leader 1'")
     survive_restarts(project, containers[0], [8081, 8082, 8083])
 
 
 def raft_kv(project: Project) -> None:
     guest = project.guest
     containers = project.up()
-    guest.run("""curl -sSf 10.0.0.1:7001/kv --json '{"key": "greeting", "value": "hello"}'""")
+    guest.run("""curl -sSf 127.0.0.1:7001/kv --json '{"key": "greeting", "value": "hello"}'""")
     for number in range(1, 6):
-        guest.expect(f"curl -sSf 10.0.0.1:700{number}/kv/greeting | jq -r .value", "hello")
-        guest.run(f"curl -sSf 10.0.0.1:600{number}/readyz")
+        guest.expect(f"curl -sSf 127.0.0.1:700{number}/kv/greeting | jq -r .value", "hello")
+        guest.run(f"curl -sSf 127.0.0.1:600{number}/readyz")
 
     # The service `ui` serves the console, and forwards its requests to the members.
     guest.run("curl -sSfL -H 'Accept: text/html' localhost:3000 | grep '<title>'")
@@ -98,7 +98,7 @@ def raft_kv(project: Project) -> None:
 
 def survive_restarts(project: Project, first_container: str, grpc_ports: list[int]) -> None:
     guest = project.guest
-    endpoints = [f"--endpoints 10.0.0.1:{port}" for port in grpc_ports]
+    endpoints = [f"--endpoints 127.0.0.1:{port}" for port in grpc_ports]
 
     def expect_on_all_members(value: str) -> None:
         for endpoint in endpoints:
