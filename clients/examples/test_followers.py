@@ -69,7 +69,8 @@ class Production(KvorumHosts):
         certs, name = f"{self.directory}/certs", self.member_name(n)
         flags = f"""--bcrypt-cost 4 --client-cert-auth --trusted-ca-file {certs}/ca.crt
             --cert-file {certs}/{name}.crt --key-file {certs}/{name}.key"""
-        return [*super().command(n), *flags.split()]
+        command = [word for word in super().command(n) if word != "--allow-plaintext"]
+        return [*command, "--allow-plaintext-peers", *flags.split()]
 
     def wait_until_ready(self):
         """The probes need a certificate, so the test waits with its first request instead."""

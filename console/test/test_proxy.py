@@ -57,10 +57,23 @@ def test_console_works_below_a_path_of_a_balancer_with_another_name(blank, tmp_p
 
 
 def test_unknown_name_without_tls_is_refused_with_the_setting_that_allows_it(blank, balancer):
-    origin = f"http://{PROXY_NAME}:{balancer}"
-    blank.open(f"{origin}/kv/", "#/keys")
-    blank.sees(f"--cors {origin}", "main")
-    blank.audit("unknown-name")
+    blank.driver.get(f"http://{PROXY_NAME}:{balancer}/kv/")
+    blank.sees(f"--host-whitelist {PROXY_NAME} (for a web page, with --cors ORIGIN)", "body")
+
+
+def test_page_under_a_listed_host_name_names_the_origin_that_it_needs(blank, tmp_path):
+    (port,) = free_ports(1)
+    origin = f"http://{PROXY_NAME}:{port}"
+
+    class Listing(Store):
+        def command(self, n):
+            return [*super().command(n), "--host-whitelist", PROXY_NAME]
+
+    with Listing(KVORUM, str(tmp_path)) as store, proxy(tmp_path, port, store.clients(), rules=KEEP_HOST):
+        blank.open(f"{origin}/kv/", "#/keys")
+        blank.sees(f"--cors {origin}", "main")
+        blank.audit("unknown-name")
+        blank.driver.get("about:blank")
 
 
 def test_https_proxy_with_a_login_needs_no_setting_and_shows_a_lost_majority(blank, tmp_path):

@@ -1,55 +1,54 @@
-//! Checks HTTP requests before they reach the REST API, as etcd does. Rejects requests with an unknown host name, and
-//! requests to the JSON gateway if it is disabled.
+//! Checks HTTP requests before they reach the REST API. Rejects requests with an unknown host name, and requests for keys if
+//! etcd's JSON gateway is disabled.
 //!
 //! The host check prevents DNS rebinding (CVE-2018-5702). In that attack, a malicious page's host name is pointed at
-//! this server, so that the browser treats the page's requests as same-origin. The check applies only if allowed host
-//! names are configured.
+//! this server, so that the browser treats the page's requests as same-origin. With etcd's flags, the check applies only
+//! if allowed host names are configured, as in etcd. [`rebinding`] has the rule of `kvorum serve`.
+
+mod rebinding;
 
 use http::Request;
 use hyper::body::Incoming;
+use kvorum_api::core::Core;
 use kvorum_api::grpc::routes::{Answering, HttpCall, Rest};
 use kvorum_port::Secured;
 use kvorum_port::plain;
 
 use crate::hosts::host_of;
+use crate::rest::is_for_keys;
 
-/// The path prefix of etcd's JSON gateway.
-const GATEWAY: &str = "/v3/";
-
-/// Wraps a handler. Rejects requests with an unknown host name, and requests to the JSON gateway if it is disabled.
+/// Wraps a handler, and passes on only the requests that the member's options admit.
 pub struct Guard<R> {
     inner: R,
-    hosts: Vec<String>,
-    gateway: bool,
+    core: Core,
 }
 
 impl<R> Guard<R> {
-    /// `hosts` are the allowed host names. An empty list or `*` allows all. `gateway` enables the JSON gateway.
-    pub fn new(inner: R, hosts: Vec<String>, gateway: bool) -> Self {
-        Guard {
-            inner,
-            hosts,
-            gateway,
-        }
+    /// Guards `inner` by the options and the state of `core`.
+    pub fn new(inner: R, core: Core) -> Self {
+        Guard { inner, core }
     }
 
-    fn is_listed(&self, host: &str) -> bool {
-        let is_it = |known: &String| known == "*" || known.eq_ignore_ascii_case(host);
-        self.hosts.is_empty() || self.hosts.iter().any(is_it)
+    /// The text of the response, if the request's host name is refused.
+    fn host_refusal(&self, request: &Request<Incoming>) -> Option<String> {
+        // DNS rebinding fails over TLS, because the attacker's host name is not in this server's certificate.
+        if request.extensions().get::<Secured>().is_some() {
+            return None;
+        }
+        let host = without_port(host_of(request).unwrap_or_default());
+        if !is_listed(&self.core.options.etcd.hosts, host) {
+            return Some(misdirected(host));
+        }
+        rebinding::refuses(&self.core, request, host).then(|| rebinding::refusal(host))
     }
 }
 
 impl<R: Rest> Rest for Guard<R> {
     fn call(&self, request: Request<Incoming>) -> Answering {
-        let host = without_port(host_of(&request).unwrap_or_default());
-        // Skip the host check over TLS. DNS rebinding fails there, because the attacker's host name is not in this
-        // server's certificate.
-        let is_secured = request.extensions().get::<Secured>().is_some();
-        if !is_secured && !self.is_listed(host) {
-            let text = misdirected(host);
+        if let Some(text) = self.host_refusal(&request) {
             return Box::pin(async { plain(421, text) });
         }
-        if !self.gateway && request.uri().path().starts_with(GATEWAY) {
+        if !self.core.options.etcd.gateway && is_for_keys(request.uri().path()) {
             return Box::pin(async { plain(404, "404 page not found\n") });
         }
         self.inner.call(request)
@@ -58,6 +57,12 @@ impl<R: Rest> Rest for Guard<R> {
     fn asked(&self, method: &str, path: &str) -> Option<HttpCall> {
         self.inner.asked(method, path)
     }
+}
+
+/// etcd's rule: an empty list or `*` allows all names.
+fn is_listed(hosts: &[String], host: &str) -> bool {
+    let is_it = |known: &String| known == "*" || known.eq_ignore_ascii_case(host);
+    hosts.is_empty() || hosts.iter().any(is_it)
 }
 
 fn without_port(host: &str) -> &str {
@@ -96,10 +101,10 @@ mod tests {
         ] {
             assert_eq!(without_port(host), expected, "{host}");
         }
-        let of = |hosts: &[&str]| Guard::new((), hosts.iter().map(|host| (*host).to_owned()).collect(), true);
-        assert!(of(&[]).is_listed("x") && of(&["a", "*"]).is_listed("x"));
-        assert!(of(&["a", "localhost"]).is_listed("LOCALHOST") && !of(&["a"]).is_listed("x"));
-        assert!(!of(&["a"]).is_listed(""));
+        let of = |hosts: &[&str]| hosts.iter().map(|host| (*host).to_owned()).collect::<Vec<_>>();
+        assert!(is_listed(&[], "x") && is_listed(&of(&["a", "*"]), "x"));
+        assert!(is_listed(&of(&["a", "localhost"]), "LOCALHOST") && !is_listed(&of(&["a"]), "x"));
+        assert!(!is_listed(&of(&["a"]), ""));
         assert!(misdirected("x").contains("--host-whitelist \"x\""));
     }
 }

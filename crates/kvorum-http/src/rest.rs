@@ -31,6 +31,7 @@ use tonic::body::Body;
 use self::cors::Caller;
 use self::health::{Probe, health, primary};
 use self::table::{Endpoint, Found};
+pub(crate) use self::table::{is_for_keys, is_health_check};
 use crate::answers::{error_response, in_json_text, json_response};
 use crate::bodies::{Failed, discard_body};
 use crate::compat::{dist_kv, raft_kv, raft_kv_store};
@@ -133,6 +134,14 @@ async fn route(inner: &Inner, mut request: Request<Incoming>) -> Response<Body> 
             &core.options.surfaces.cors,
             urls,
         )
+    };
+    let is_open_as_in_etcd =
+        core.options.etcd.allows_any_origin && (endpoint == Endpoint::Gateway || endpoint.is_of_etcd());
+    let caller = match caller {
+        Caller::Allowed(_) | Caller::Foreign if is_open_as_in_etcd => {
+            Caller::Allowed(HeaderValue::from_static("*"))
+        }
+        caller => caller,
     };
     // Treat a websocket handshake as a write: it is a GET request, but the websocket can then carry writes.
     let is_safe = matches!(*request.method(), Method::GET | Method::HEAD | Method::OPTIONS)

@@ -28,8 +28,10 @@ pub struct EtcdOptions {
     pub listen_peer_also: Vec<Address>,
     /// Accepted host names in HTTP requests; empty or `*` accepts all.
     pub hosts: Vec<String>,
-    /// Whether etcd's JSON gateway (`/v3/...`) is served.
+    /// Whether keys are served over HTTP: by etcd's JSON gateway (`/v3/...`), `/v1` and the routes of the replaced systems.
     pub gateway: bool,
+    /// Pages of any origin may call the routes that etcd has, too. This is etcd's default.
+    pub allows_any_origin: bool,
     /// Interval of progress notifications to watchers with `progress_notify`.
     pub watch_progress: Duration,
     /// Run a pre-vote before each election.
@@ -66,6 +68,7 @@ impl Default for EtcdOptions {
             listen_peer_also: Vec::new(),
             hosts: Vec::new(),
             gateway: true,
+            allows_any_origin: false,
             watch_progress: Duration::from_secs(600),
             pre_vote: true,
             txn_ops_max: kvorum_model::limits::TXN_OPS_MAX,

@@ -23,6 +23,7 @@ pub mod formation;
 pub mod join_token;
 mod memory;
 pub mod pace;
+mod plaintext;
 mod released;
 pub mod standby;
 pub mod wording;
@@ -65,6 +66,9 @@ pub const ELECTION_TIMEOUT_MIN: Duration = Duration::from_millis(50);
 pub const ELECTION_TIMEOUT_MAX: Duration = Duration::from_secs(50);
 /// The election timeout must be at least this many heartbeat intervals (rule TM1 in `docs/raft.md`).
 pub const HEARTBEATS_PER_ELECTION_MIN: u32 = 5;
+/// The entry of `cors` that stands for all origins on the browser's own machine, with any port.
+pub const LOOPBACK_ORIGINS: &str = "loopback";
+
 /// The limit on the store's size (on `dbSize`, in etcd's terms).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Quota {
@@ -141,8 +145,8 @@ impl FromStr for LogOutput {
 /// Options of the APIs of other key-value stores that kvorum replaces.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CompatOptions {
-    /// Allowed CORS origins for `/kv`, `/raft/info`, `/status` and etcd's JSON gateway; `*` allows all. Web pages
-    /// served by a member of this cluster are always allowed.
+    /// Allowed CORS origins for `/kv`, `/raft/info`, `/status`, `/v1` and etcd's JSON gateway; `*` allows all, and
+    /// [`LOOPBACK_ORIGINS`] the local ones. Web pages served by a member of this cluster are always allowed.
     pub cors: Vec<String>,
     /// Accept join requests without a token (`/register-follower`, `kvorum.v1.Kvorum/Join`).
     pub open_join: bool,
@@ -251,11 +255,16 @@ pub struct MemberOptions {
     pub tls: kvorum_tls::ServerOptions,
     /// TLS between members. Without a certificate, members use plaintext.
     pub peer_tls: kvorum_tls::PeerOptions,
-    /// Allow plaintext on addresses that other machines can reach. Ports with a certificate then accept both TLS and
-    /// plaintext.
+    /// A member without certificates may listen on addresses that other machines can reach.
     pub allow_plaintext: bool,
-    /// Client ports without a certificate may be reached from other machines. Ports with a certificate still require TLS.
+    /// Client ports without a certificate may be reached from other machines.
     pub allow_plaintext_clients: bool,
+    /// A peer port without a certificate may be reached from other machines.
+    pub allow_plaintext_peers: bool,
+    /// Ports with a certificate also accept plaintext, and connections to other members fall back to it.
+    pub migrate_to_tls: bool,
+    /// Further host names that plaintext HTTP requests may have; `*` for all. With a list, all client ports check the name.
+    pub host_whitelist: Vec<String>,
     /// Minimum election timeout T. The actual timeouts are random, from [T, 2T).
     pub election_timeout: Duration,
     /// Heartbeat interval of a leader, at most a fifth of the election timeout.
@@ -368,6 +377,9 @@ impl Default for MemberOptions {
             peer_tls: kvorum_tls::PeerOptions::default(),
             allow_plaintext: false,
             allow_plaintext_clients: false,
+            allow_plaintext_peers: false,
+            migrate_to_tls: false,
+            host_whitelist: Vec::new(),
             election_timeout: Duration::from_millis(750),
             heartbeat_interval: Duration::from_millis(100),
             check_quorum: Duration::ZERO,
@@ -459,11 +471,6 @@ impl MemberOptions {
         self.write_bytes_max.max(largest.saturating_mul(2))
     }
 
-    /// Whether ports with a certificate also accept plaintext.
-    pub fn takes_plaintext(&self) -> bool {
-        self.allow_plaintext && (self.tls.is_on() || self.peer_tls.is_on())
-    }
-
     /// Whether peers and clients are served on one port.
     pub fn shares_peer_port(&self) -> bool {
         self.listen_client.contains(&self.listen_peer)
@@ -541,8 +548,8 @@ impl MemberOptions {
             format!("bcrypt-cost must be a number from {BCRYPT_COST_MIN} to {BCRYPT_COST_MAX}")
         })?;
         for origin in &self.surfaces.cors {
-            let legal =
-                origin == "*" || (origin.contains("://") && origin.bytes().all(|b| b.is_ascii_graphic()));
+            let is_url = origin.contains("://") && origin.bytes().all(|b| b.is_ascii_graphic());
+            let legal = is_url || origin == "*" || origin == LOOPBACK_ORIGINS;
             require(legal, || {
                 format!("cors: `{origin}` is not an origin; write http://host:port, or * for all")
             })?;
@@ -639,30 +646,7 @@ impl MemberOptions {
     fn validate_listeners(&self) -> Result<(), OptionsError> {
         let is_nowhere = self.listen_client.is_empty() && self.etcd.listeners.is_empty();
         require(!is_nowhere, || "listen-client is empty; write host:port".into())?;
-        let listeners = self.listen_client.iter().map(|a| ("listen-client", a));
-        let listeners = listeners.chain(self.etcd.addresses());
-        let listeners = listeners.chain(
-            self.listen_client_optional
-                .iter()
-                .map(|a| ("listen-client-optional", a)),
-        );
-        for (option, address) in listeners.chain([("listen-peer", &self.listen_peer)]) {
-            let (is_secured, certificate) = match option {
-                "listen-peer" => (self.peer_tls.is_on(), "peer-cert-file"),
-                // Metrics contain no keys or values, so plaintext is permitted.
-                "listen-metrics" => (true, ""),
-                _ => (self.tls.is_on() || self.allow_plaintext_clients, "cert-file"),
-            };
-            // A member started with etcd's flags needs no `allow-plaintext`: an `http://` URL already asks for
-            // plaintext.
-            let is_permitted = self.allow_plaintext || self.etcd.identity.is_some();
-            require(is_secured || is_permitted || address.is_loopback(), || {
-                format!(
-                    "{option} {address} can be reached from other machines without encryption; set {certificate}, or \
-                     listen on 127.0.0.1, or set allow-plaintext if the network is trusted"
-                )
-            })?;
-        }
+        self.validate_plaintext()?;
         for (i, address) in self.listen_client.iter().enumerate() {
             for earlier in &self.listen_client[..i] {
                 require(!address.collides(earlier), || {

@@ -3,11 +3,14 @@
 use crate::MemberOptions;
 
 /// The flags in a member's messages that `kvorum etcd` lacks, and what it has in their place.
-const WITH_ETCDS_FLAGS: [(&str, &str); 7] = [
+const WITH_ETCDS_FLAGS: [(&str, &str); 10] = [
     ("--advertise-peer HOST:PORT", "--initial-advertise-peer-urls URL"),
+    ("--allow-plaintext-clients", "KVORUM_ALLOW_PLAINTEXT_CLIENTS=true"),
+    ("--allow-plaintext-peers", "KVORUM_ALLOW_PLAINTEXT_PEERS=true"),
     ("--cluster-token", "--initial-cluster-token"),
     ("--join", "--initial-cluster-state=existing"),
     ("--listen-client", "--listen-client-urls"),
+    ("--migrate-to-tls", "KVORUM_MIGRATE_TO_TLS=true"),
     ("--request-bytes-max", "--max-request-bytes"),
     ("--skip-entry", "KVORUM_SKIP_ENTRY"),
     ("--store-dir", "KVORUM_STORE_DIR"),

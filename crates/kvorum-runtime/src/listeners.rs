@@ -87,7 +87,7 @@ impl Listeners {
         let is_open = |address: &Address| !address.is_loopback();
         if options.takes_plaintext() {
             tracing::warn!(
-                "ports with a certificate accept unencrypted connections, too, because of allow-plaintext"
+                "ports with a certificate accept unencrypted connections, too, because of migrate-to-tls; remove it after the migration"
             );
         } else {
             let also = |option| {

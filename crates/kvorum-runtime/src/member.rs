@@ -138,7 +138,9 @@ impl Member {
                 true => &shared,
                 false => &tables[listener.serves as usize],
             };
-            (listener.socket, routes.clone())
+            let address = listener.socket.address().ok().flatten();
+            let is_loopback = address.is_some_and(|address| address.ip().to_canonical().is_loopback());
+            (listener.socket, routes.clone().on_loopback(is_loopback))
         });
         let limits = HttpLimits {
             connections_max: options.connections_max,

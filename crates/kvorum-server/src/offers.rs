@@ -32,14 +32,10 @@ pub fn routes_of(builder: RoutesBuilder, core: &Core, serves: Serves) -> Routes 
 }
 
 /// Returns a function that builds the REST API and the JSON gateway from a socket's gRPC services. The [`Guard`] around
-/// them rejects unknown host names, and gateway requests if the gateway is disabled.
+/// them rejects unknown host names, and requests for keys if the gateway is disabled.
 fn guarded(core: &Core) -> impl FnOnce(Services) -> Guard<RestApi> + use<> {
     let core = core.clone();
-    |services| {
-        let hosts = core.options.etcd.hosts.clone();
-        let gateway = core.options.etcd.gateway;
-        Guard::new(RestApi::of(core, services), hosts, gateway)
-    }
+    |services| Guard::new(RestApi::of(core.clone(), services), core)
 }
 
 /// Adds all gRPC services for clients to `builder`.

@@ -12,6 +12,7 @@
 //! causes only a warning, because another program may have set it.
 
 pub mod auth_token;
+mod data_dir;
 pub(crate) mod env;
 mod file;
 pub mod installed;
@@ -23,6 +24,7 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use clap::{Arg, ArgAction, ArgMatches, Command, FromArgMatches};
+use data_dir::has_member;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::text;
 use kvorum_options::MemberOptions;
@@ -48,8 +50,6 @@ pub struct ServeSettings {
 impl ServeSettings {
     /// Whether the member joins no cluster, and has no data yet.
     fn may_found(&self) -> bool {
-        let has_member =
-            |dir: &Path| dir.join("identity").exists() || dir.join("member/kvorum/identity").exists();
         let dir = &self.serve.data_dir;
         // An earlier systemd unit kept the data in a subdirectory.
         let mut below = std::fs::read_dir(dir).into_iter().flatten().flatten();
@@ -128,9 +128,7 @@ impl Origins {
             Origin::Environment(name) | Origin::EnvFile { name, .. } if !name.starts_with("KVORUM_") => {
                 Some(name.clone())
             }
-            // `data-dir` keeps its name: it may be derived from raft-kv-store's `--id`, which would be a confusing name
-            // in an error about a directory.
-            Origin::Flag(flag) if *flag != key && key != "data-dir" => Some(format!("--{flag}")),
+            Origin::Flag(flag) if *flag != key => Some(format!("--{flag}")),
             _ => None,
         }
     }
@@ -199,7 +197,7 @@ impl Configuration {
             value: value.clone(),
             origin: Origin::Flag(key),
         });
-        let layers = [
+        let mut layers = [
             words.defaults,
             file.unwrap_or_default(),
             words.variables,
@@ -207,6 +205,15 @@ impl Configuration {
             words.flags,
             flags.collect(),
         ];
+        // The user's own `allow-plaintext`, true or false, replaces what a replaced system permits by default.
+        if layers
+            .iter()
+            .flatten()
+            .any(|given| given.key == "allow-plaintext")
+        {
+            let [defaults, ..] = &mut layers;
+            defaults.retain(|default| !start::PLAINTEXT_DEFAULTS.contains(&default.key));
+        }
         config.apply(memory::defaults(memory::budget(&layers), memory::available()))?;
         for layer in layers {
             config.apply(layer)?;
@@ -225,6 +232,7 @@ impl Configuration {
                 .warnings
                 .push(format!("{given} is empty, and has no effect; remove it"));
         }
+        data_dir::check(&config, words.data_dir_of_id.as_deref())?;
         let checked = config.settings.serve.validate();
         checked.map_err(|e| Failure::usage(config.origins.substitute(&e.to_string())))?;
         // Under the name of a replaced system, its defaults are no surprise.
@@ -580,18 +588,18 @@ mod tests {
     #[test]
     fn bare_number_keeps_its_meaning_and_gets_a_warning() {
         let config = load(
-            "backup-keep = 7",
+            "history = 7",
             &[],
             &["--quota-bytes=2048", "--key-bytes-max=8192"],
         )
         .unwrap();
-        assert_eq!(config.settings.serve.backup.keep, Duration::from_secs(7 * 3600));
-        let [keep, quota] = &config.warnings[..] else {
+        assert_eq!(config.settings.serve.history, Duration::from_secs(7 * 3600));
+        let [history, quota] = &config.warnings[..] else {
             panic!("{:?}", config.warnings)
         };
         assert!(
-            keep.starts_with("backup-keep") && keep.contains("means hours"),
-            "{keep}"
+            history.starts_with("history") && history.contains("means hours"),
+            "{history}"
         );
         assert!(
             quota.starts_with("quota-bytes") && quota.contains("means bytes"),

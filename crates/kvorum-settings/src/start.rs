@@ -15,6 +15,8 @@ mod variables;
 pub use raft_kv_store::StoreFlags;
 pub use variables::{EnvFile, Variables};
 
+use std::path::PathBuf;
+
 use host::Host;
 use kvorum_cli::failure::Failure;
 use variables::Variable;
@@ -25,6 +27,9 @@ pub use crate::released::Words;
 
 /// Program names under which kvorum acts as a replaced system.
 pub const REPLACED: [&str; 2] = ["raft-kv-store", "raft-kv"];
+
+/// The replaced systems have no TLS, so these switches are on with their settings. They cover only ports without a certificate.
+pub(crate) const PLAINTEXT_DEFAULTS: [&str; 2] = ["allow-plaintext-clients", "allow-plaintext-peers"];
 
 /// The configuration of a replaced system, translated into kvorum's settings and grouped by precedence.
 #[derive(Debug, Default)]
@@ -41,6 +46,8 @@ pub struct Translation {
     /// The flag that supplied each address, as `(setting, address, flag)`, for error messages. One setting, such as
     /// `listen-client`, can hold addresses from several flags.
     pub called: Vec<(&'static str, String, &'static str)>,
+    /// The data directory that raft-kv-store's `--id` selects by default, if `--data-dir` is not given.
+    pub data_dir_of_id: Option<PathBuf>,
     /// Warnings, one line each.
     pub warnings: Vec<String>,
     /// Messages to log at startup, one line each.
@@ -54,6 +61,12 @@ impl Translation {
             value: value.into(),
             origin: Origin::Family(family),
         });
+    }
+
+    fn allow_plaintext(&mut self, family: &'static str) {
+        for key in PLAINTEXT_DEFAULTS {
+            self.default_of(family, key, "true");
+        }
     }
 
     fn variable(&mut self, key: &'static str, value: impl Into<String>, from: &Variable) {

@@ -404,13 +404,13 @@ impl ServerTls {
         }
     }
 
-    /// Logs that `client` uses plaintext, which allow-plaintext permits. Repeated connections of one host are logged
+    /// Logs that `client` uses plaintext, which migrate-to-tls permits. Repeated connections of one host are logged
     /// only at intervals.
     pub fn note_plaintext(&self, client: SocketAddr) {
         if let Some(connections) = Reported::note(&self.plaintext, &client.ip().to_string()) {
             tracing::warn!(
                 connections,
-                "{client} connected without TLS, which allow-plaintext permits, or an http:// URL of this port"
+                "{client} connected without TLS, which migrate-to-tls permits, or an http:// URL of this port"
             );
         }
     }

@@ -52,6 +52,9 @@ pub fn arguments(mut args: Vec<OsString>, program: &Command, is_set: impl Fn(&st
             double_dash(arg);
         }
     }
+    if serves && replaced.is_none() {
+        args.insert(2, "--without-command".into());
+    }
     if let Some(replaced) = replaced
         && (command == "serve" || command == "config")
     {
@@ -138,11 +141,23 @@ mod tests {
     #[test]
     fn serve_is_put_where_it_is_left_out() {
         check("kvorum", &[], "kvorum");
-        check("kvorum", &["RAFT_ID"], "kvorum serve");
-        check("kvorum", &["SERVICE_RAFT_NODE_ID"], "kvorum serve");
+        check("kvorum", &["RAFT_ID"], "kvorum serve --without-command");
+        check(
+            "kvorum",
+            &["SERVICE_RAFT_NODE_ID"],
+            "kvorum serve --without-command",
+        );
         check("kvorum status", &["RAFT_ID"], "kvorum status");
-        check("kvorum --env-file .env1", &[], "kvorum serve --env-file .env1");
-        check("kvorum -id=a -port 1", &[], "kvorum serve --id=a --port 1");
+        check(
+            "kvorum --env-file .env1",
+            &[],
+            "kvorum serve --without-command --env-file .env1",
+        );
+        check(
+            "kvorum -id=a -port 1",
+            &[],
+            "kvorum serve --without-command --id=a --port 1",
+        );
         check(
             "raft-kv-store",
             &[],
@@ -176,8 +191,11 @@ mod tests {
             ("--join --name status config", "config --join --name status"),
             ("--endpoints a:1 gett k", "gett --endpoints a:1 k"),
             ("--endpoints a:1", "--endpoints a:1"),
-            ("--name status", "serve --name status"),
-            ("-id demo --join true", "serve --id demo --join true"),
+            ("--name status", "serve --without-command --name status"),
+            (
+                "-id demo --join true",
+                "serve --without-command --id demo --join true",
+            ),
             ("member --help", "member --help"),
         ] {
             check(&format!("kvorum {line}"), &[], &format!("kvorum {expected}"));

@@ -48,13 +48,16 @@ pub struct SourceArgs {
     #[arg(long, env = "KVORUM_CONFIG", value_name = "FILE")]
     config: Option<PathBuf>,
     /// File with environment variables; the environment takes precedence. Without this flag, `.env` is read for
-    /// SERVER_*, ROUTER_* and SERVICE_*; with an empty name, no file is read
+    /// SERVER_*, ROUTER_* and SERVICE_* if it sets SERVICE_RAFT_NODE_ID; with an empty name, no file is read
     // Not a `PathBuf`: clap refuses an empty path.
     #[arg(long, hide_short_help = true, value_name = "FILE")]
     env_file: Option<OsString>,
     /// The replaced program under whose name this one was started
     #[arg(long, hide = true)]
     started_as: Option<String>,
+    /// The command line had no command, like those of the replaced programs
+    #[arg(long, hide = true)]
+    without_command: bool,
     #[command(flatten)]
     flags: Flags,
     // Keep this last: its heading in the help applies to all arguments after it.
@@ -63,8 +66,16 @@ pub struct SourceArgs {
 }
 
 impl SourceArgs {
+    fn is_started_as_replaced(&self) -> bool {
+        self.started_as.is_some() || self.without_command
+    }
+
     pub fn load(&self) -> Result<Configuration, Failure> {
-        let file = EnvFile::of(self.env_file.as_deref().map(Path::new));
+        let default = match self.is_started_as_replaced() {
+            true => EnvFile::Default,
+            false => EnvFile::DefaultOfMember,
+        };
+        let file = EnvFile::of(self.env_file.as_deref().map(Path::new), default);
         let variables = Variables::read(std::env::vars_os(), file, Path::new(""))?;
         Configuration::load(Sources {
             file: self.config.as_deref(),
@@ -88,6 +99,9 @@ fn prepare_standby(standby: &mut StandbyOptions) -> Result<(), Failure> {
 
 /// Runs `serve` until the member is stopped.
 pub fn run(args: ServeArgs) -> Result<(), Failure> {
+    if !args.source.is_started_as_replaced() {
+        args.source.store_flags.refuse_lone_port()?;
+    }
     let Configuration {
         mut settings,
         warnings,

@@ -369,7 +369,12 @@ pub struct Routes {
     urgent: Arc<AtomicUsize>,
     /// The client of the connection, from its first request on.
     client: OnceLock<Arc<Client>>,
+    is_on_loopback: bool,
 }
+
+/// An extension of an HTTP request that is not gRPC: its port listens only on loopback.
+#[derive(Clone, Copy, Debug)]
+pub struct OnLoopback;
 
 /// The port clones the routes for each connection, so each clone counts its own requests.
 impl Clone for Routes {
@@ -379,6 +384,7 @@ impl Clone for Routes {
             open: Arc::default(),
             urgent: Arc::default(),
             client: OnceLock::new(),
+            is_on_loopback: self.is_on_loopback,
         }
     }
 }
@@ -521,11 +527,18 @@ impl RoutesBuilder {
             open: Arc::default(),
             urgent: Arc::default(),
             client: OnceLock::new(),
+            is_on_loopback: false,
         }
     }
 }
 
 impl Routes {
+    /// Sets whether the socket of these routes listens only on loopback. Requests then get the extension [`OnLoopback`].
+    pub fn on_loopback(mut self, is_on_loopback: bool) -> Self {
+        self.is_on_loopback = is_on_loopback;
+        self
+    }
+
     /// The names of the gRPC services.
     pub fn services(&self) -> impl Iterator<Item = &'static str> {
         self.listener.grpc.0.entries.iter().map(|entry| entry.name)
@@ -601,10 +614,13 @@ impl hyper::service::Service<Request<Incoming>> for Routes {
 
     fn call(&self, request: Request<Incoming>) -> Routed {
         let is_grpc = is_grpc(&request);
-        let request = match is_grpc {
+        let mut request = match is_grpc {
             true => request,
             false => with_current_path(request),
         };
+        if self.is_on_loopback && !is_grpc {
+            request.extensions_mut().insert(OnLoopback);
+        }
         let (service, method) = method_of(request.uri().path());
         let found = is_grpc.then(|| self.listener.grpc.find(service)).flatten();
         let found = found.map(|entry| (entry, entry.service.describe(method)));

@@ -14,10 +14,11 @@ use http::header::{
     ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE, ACCESS_CONTROL_REQUEST_METHOD, ORIGIN, VARY,
 };
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
+use kvorum_options::LOOPBACK_ORIGINS;
 use tonic::body::Body;
 
 use super::table;
-use crate::hosts::{host_name, is_of_this_machine, is_same_origin};
+use crate::hosts::{host_name, host_of_url, is_loopback, is_of_this_machine, is_same_origin};
 
 /// Request headers that pages may send, in addition to the headers that CORS always allows. Never add
 /// [`crate::certificate::HEADER`].
@@ -75,16 +76,15 @@ pub(super) fn caller<'a>(
         return Caller::Allowed(HeaderValue::from_static("*"));
     }
     let is_member = |url: &str| one_spelling(url.trim_end_matches('/')) == one_spelling(text);
-    match allowed.iter().any(|entry| entry == text) || urls.any(is_member) {
+    let is_local = of_origin.map(host_name).is_some_and(is_loopback);
+    let is_listed = |entry: &String| match entry.as_str() {
+        LOOPBACK_ORIGINS => is_local,
+        entry => entry == text,
+    };
+    match allowed.iter().any(is_listed) || urls.any(is_member) {
         true => Caller::Allowed(origin.clone()),
         false => Caller::Foreign,
     }
-}
-
-/// Extracts the host from `http://host:port/`.
-fn host_of_url(url: &str) -> &str {
-    let authority = url.split_once("://").map_or(url, |(_, rest)| rest);
-    host_name(authority.split('/').next().unwrap_or_default())
 }
 
 /// Normalizes an origin for comparison: lower case, with `127.0.0.1` in place of `localhost` or `[::1]`.
@@ -167,6 +167,12 @@ mod tests {
         ] {
             check(Some(foreign), &["http://a.example"], Caller::Foreign);
             check(Some(foreign), &["*"], as_given("*"));
+        }
+        for local in ["http://localhost:3000", "http://127.0.0.1", "https://[::1]:8443"] {
+            check(Some(local), &[LOOPBACK_ORIGINS], as_given(local));
+        }
+        for foreign in ["http://localhost.example", "http://10.0.0.1:3000", "null"] {
+            check(Some(foreign), &[LOOPBACK_ORIGINS], Caller::Foreign);
         }
         check(
             Some("http://a.example"),

@@ -147,6 +147,27 @@ pub(super) fn find<'a>(method: &str, path: &'a str) -> Found<'a> {
     found
 }
 
+/// Whether a route with this path gives access to keys, leases or locks.
+pub(crate) fn is_for_keys(path: &str) -> bool {
+    use Endpoint::*;
+    endpoints(path)
+        .any(|endpoint| endpoint.writes_keys() || matches!(endpoint, KvGet | KeyGet | Gateway | V1(_)))
+}
+
+/// Whether this is the path of a health check.
+pub(crate) fn is_health_check(path: &str) -> bool {
+    use Endpoint::*;
+    endpoints(path).any(|endpoint| matches!(endpoint, Health | Livez | Readyz | Primary | Hello))
+}
+
+/// The handlers of a path, for all methods.
+fn endpoints(path: &str) -> impl Iterator<Item = Endpoint> {
+    let routes = TABLE
+        .iter()
+        .filter(move |(_, template, _)| parameter(template, path).is_some());
+    routes.map(|(_, _, endpoint)| *endpoint)
+}
+
 /// Identifies a request for the audit log. Returns `None` for gateway routes; use [`crate::gateway::method_of`] for those.
 pub(super) fn call_of(method: &str, path: &str) -> Option<HttpCall> {
     let method = if method == "HEAD" { "GET" } else { method };

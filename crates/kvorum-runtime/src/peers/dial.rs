@@ -44,6 +44,10 @@ pub(crate) const FRAME_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Size of the flow-control windows of an HTTP/2 connection between members, in bytes.
 pub(crate) const WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 
+const ENABLE_TLS: &str = "enable TLS on that member";
+const ENABLE_TLS_OR_ALLOW_PLAINTEXT: &str =
+    "enable TLS on that member, or set KVORUM_ALLOW_PLAINTEXT_CLIENTS=true on this one";
+
 /// Timeouts of connections to peers, before they have grown. Zero means the default.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct PeerTimeouts {
@@ -61,7 +65,7 @@ pub(crate) struct Calls {
     tls: Option<Arc<PeerTls>>,
     /// TLS options for connections to the client ports of other members. `None`: the same options as for peer ports.
     to_client_ports: Option<ClientOptions>,
-    allow_plaintext: bool,
+    migrate_to_tls: bool,
     allow_plaintext_clients: bool,
     /// Whether this member's own client port has TLS.
     has_client_tls: bool,
@@ -91,7 +95,7 @@ impl Calls {
         Calls {
             tls,
             to_client_ports,
-            allow_plaintext: options.allow_plaintext,
+            migrate_to_tls: options.migrate_to_tls,
             allow_plaintext_clients: options.allow_plaintext_clients,
             has_client_tls: own.is_on(),
             plaintext_peers,
@@ -133,7 +137,7 @@ impl Calls {
         })
     }
 
-    /// Opens a connection to another member. With allow-plaintext, falls back to plaintext if the TLS handshake fails.
+    /// Opens a connection to another member. With migrate-to-tls, falls back to plaintext if the TLS handshake fails.
     /// Without it, falls back only to [`PlaintextPeers`] that do not speak TLS.
     ///
     /// # Errors
@@ -141,7 +145,7 @@ impl Calls {
     async fn open(&self, endpoint: &Endpoint, address: &str) -> Result<Channel, DialError> {
         let tls = self.tls.as_ref().map(|tls| tls.calls());
         let opened = self.open_by(tls, endpoint, address).await;
-        opened.map_err(|error| error.advising("KVORUM_ALLOW_PLAINTEXT"))
+        opened.map_err(|error| error.advising(ENABLE_TLS))
     }
 
     /// Opens a connection to the client port of another member. With allow-plaintext-clients, that port need not speak TLS
@@ -159,11 +163,11 @@ impl Calls {
             None => self.tls.as_ref().map(|tls| tls.calls()),
         };
         let opened = match self.open_by(tls, endpoint, address).await {
-            Err(error) if self.has_client_tls => Err(error.advising("KVORUM_ALLOW_PLAINTEXT")),
+            Err(error) if self.has_client_tls => Err(error.advising(ENABLE_TLS)),
             Err(error) if error.has_no_tls && self.allow_plaintext_clients => {
                 self.open_by(None, endpoint, address).await
             }
-            opened => opened.map_err(|error| error.advising("KVORUM_ALLOW_PLAINTEXT_CLIENTS")),
+            opened => opened.map_err(|error| error.advising(ENABLE_TLS_OR_ALLOW_PLAINTEXT)),
         };
         opened.map_err(|error| error.why)
     }
@@ -193,7 +197,7 @@ impl Calls {
         let refused = causes(&error).find_map(refusal);
         let (has_no_tls, is_refused) = (refused.is_some_and(Refused::has_no_tls), refused.is_some());
         let falls_back = match is_refused {
-            true => self.allow_plaintext || (has_no_tls && self.plaintext_peers.permits(address)),
+            true => self.migrate_to_tls || (has_no_tls && self.plaintext_peers.permits(address)),
             // A proxy in front of a plaintext port may close the connection without an answer.
             false => self.plaintext_peers.includes_self(),
         };
@@ -205,10 +209,10 @@ impl Calls {
         }
         let channel = open(None).await.map_err(|error| DialError::of(&error, address))?;
         if !self.plaintext_peers.includes_self() && self.in_plaintext().insert(address.to_owned()) {
-            match self.allow_plaintext {
+            match self.migrate_to_tls {
                 true => tracing::warn!(
                     address,
-                    "connected without TLS, which allow-plaintext permits; the TLS handshake failed: {failure}"
+                    "connected without TLS, which migrate-to-tls permits; the TLS handshake failed: {failure}"
                 ),
                 false => tracing::warn!(
                     address,
@@ -246,13 +250,10 @@ struct DialError {
 }
 
 impl DialError {
-    /// Names the variable that would permit the connection, if it failed only for the lack of TLS.
-    fn advising(mut self, variable: &str) -> Self {
+    /// Adds `advice` if the connection failed only for the lack of TLS.
+    fn advising(mut self, advice: &str) -> Self {
         if self.has_no_tls {
-            self.why = format!(
-                "{}; enable TLS on that member, or set {variable}=true on this one until then",
-                self.why
-            );
+            self.why = format!("{}; {advice}", self.why);
         }
         self
     }

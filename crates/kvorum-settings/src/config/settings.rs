@@ -5,11 +5,13 @@ use std::fmt::Display;
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::sync::LazyLock;
+use std::time::Duration;
 
 use kvorum_cli::moment::{self, Moment};
 use kvorum_cli::password::parse_user;
 use kvorum_cli::units::{
-    bare_duration_warning, format_duration, format_size, parse_bool, parse_duration_in, parse_size,
+    bare_duration_warning, format_duration, format_size, parse_bool, parse_duration, parse_duration_in,
+    parse_size,
 };
 use kvorum_options::Address;
 pub use kvorum_options::LogOutput;
@@ -185,6 +187,17 @@ fn size(text: &str) -> Result<usize, String> {
         .map_err(|_| format!("`{text}` exceeds the address space of this machine"))
 }
 
+/// Parses a long period, whose number could as well mean days, hours or seconds. Only 0 needs no unit.
+fn duration_with_unit(text: &str) -> Result<Duration, String> {
+    let duration = parse_duration(text)?;
+    match duration.is_zero() || text.contains(char::is_alphabetic) {
+        true => Ok(duration),
+        false => Err(format!(
+            "`{text}` has no unit; write {text}d for days, or {text}h for hours"
+        )),
+    }
+}
+
 /// A time ago would mean another moment at each start.
 fn fixed_moment(text: &str) -> Result<BackupMoment, String> {
     match (!text.is_empty()).then(|| moment::parse(text)).transpose()? {
@@ -247,8 +260,19 @@ macro_rules! switch {
     };
 }
 /// A number without a unit means seconds, unless the first argument says otherwise: etcd counts the timing of Raft in
-/// milliseconds and the history in hours, and users copy its values.
+/// milliseconds and the history in hours, and users copy its values. `with_unit` refuses such a number.
 macro_rules! duration {
+    (with_unit, $key:literal, $help:literal, $($field:ident).+) => {
+        setting!(
+            $key,
+            "DURATION",
+            Text,
+            $help,
+            $($field).+,
+            |d: &Duration| format_duration(*d),
+            duration_with_unit
+        )
+    };
     (ms, $($rest:tt)+) => { duration!(@ "DURATION|MILLISECONDS", "ms", $($rest)+) };
     (h, $($rest:tt)+) => { duration!(@ "DURATION|HOURS", "h", $($rest)+) };
     (@ $hint:literal, $unit:literal, $key:literal, $help:literal, $($field:ident).+) => {
@@ -258,7 +282,7 @@ macro_rules! duration {
             Text,
             $help,
             $($field).+,
-            |d: &std::time::Duration| format_duration(*d),
+            |d: &Duration| format_duration(*d),
             |text| parse_duration_in(text, $unit)
         )
     };
@@ -337,11 +361,13 @@ pub(super) const GROUPS: &[(&str, &[&str])] = &[
             "listen-metrics",
             "allow-plaintext",
             "allow-plaintext-clients",
+            "allow-plaintext-peers",
             "advertise-client",
             "advertise-peer",
             "listen-client-optional",
             "peer-domain",
             "cors",
+            "host-whitelist",
         ],
     ),
     (
@@ -377,6 +403,7 @@ pub(super) const GROUPS: &[(&str, &[&str])] = &[
             "tls-max-version",
             "cipher-suites",
             "self-signed-cert-validity",
+            "migrate-to-tls",
         ],
     ),
     (
@@ -609,19 +636,19 @@ pub(super) static TABLE: &[Setting] = &[
         serve.backup.key_file
     ),
     duration!(
-        h,
+        with_unit,
         "backup-keep",
         "Retention period for point-in-time recovery; 0: forever",
         serve.backup.keep
     ),
     duration!(
-        h,
+        with_unit,
         "backup-base-interval",
         "Longest time between two full backups",
         serve.backup.base_interval
     ),
     duration!(
-        h,
+        with_unit,
         "scrub-interval",
         "Pause between two checks of all files of the log and the store; 0: no checks",
         serve.backup.scrub_interval
@@ -794,8 +821,15 @@ pub(super) static TABLE: &[Setting] = &[
     list!(
         "cors",
         "ORIGIN,...",
-        "Origins of web pages that may call /v1, /v3, /kv, /raft/info and /status; * for all",
+        "Origins of web pages that may call /v1, /v3, /kv, /raft/info and /status; `loopback` for all pages on localhost, * for all",
         serve.surfaces.cors
+    ),
+    list!(
+        "host-whitelist",
+        "HOST,...",
+        "Further host names that HTTP requests without TLS may use; * for all. With a list, all client ports refuse unknown \
+         domain names [default: only ports on loopback refuse them, while authentication is disabled]",
+        serve.host_whitelist
     ),
     number!(
         "service-key-max-len",
@@ -819,13 +853,24 @@ pub(super) static TABLE: &[Setting] = &[
     ),
     switch!(
         "allow-plaintext",
-        "Allow unencrypted connections from other machines; ports with a certificate then accept both TLS and plaintext",
+        "Allow unencrypted connections from other machines to a member without certificates",
         serve.allow_plaintext
     ),
     switch!(
         "allow-plaintext-clients",
-        "Allow client ports without a certificate, but no plaintext on ports that have one, such as the peer port",
+        "Allow unencrypted connections from other machines to client ports without a certificate",
         serve.allow_plaintext_clients
+    ),
+    switch!(
+        "allow-plaintext-peers",
+        "Allow unencrypted connections from other machines to a peer port without a certificate",
+        serve.allow_plaintext_peers
+    ),
+    switch!(
+        "migrate-to-tls",
+        "Also accept plaintext on ports with a certificate, while a running cluster moves to TLS. Until this is removed, \
+         neither clients nor members need a certificate",
+        serve.migrate_to_tls
     ),
     optional_path!(
         "cert-file",

@@ -60,6 +60,11 @@ pub fn plan(
     };
     rename(&mut values, &mut plan.warnings)?;
     cluster::directories(&values, &mut plan.settings.serve, &mut plan.notes);
+    if plan.settings.in_memory && !values.text("data-dir").is_empty() {
+        return Err(
+            "--data-dir names a data directory, but KVORUM_IN_MEMORY deletes the data at exit; remove one of them".to_owned(),
+        );
+    }
     let has_data = is_initialized(&plan.settings.serve.data_dir);
     refuse(&values, has_data, &mut plan.warnings)?;
     gates(&values, &mut plan.warnings)?;
@@ -73,10 +78,12 @@ pub fn plan(
     serve.force_new_cluster = Some(values.is_set("force-new-cluster"));
     serve.surfaces.health_as_etcd = true;
     serve.surfaces.errors_as_text = true;
-    serve.surfaces.cors = match values.list("cors") {
-        none if none.is_empty() => vec!["*".to_owned()],
-        origins => origins,
-    };
+    // Nobody has chosen etcd's default, `*`, for the routes that etcd lacks.
+    let origins = values.given("cors").map(|_| values.list("cors"));
+    match origins.filter(|origins| !origins.is_empty()) {
+        Some(origins) => serve.surfaces.cors = origins,
+        None => serve.etcd.allows_any_origin = true,
+    }
     serve.etcd.hosts = values.list("host-whitelist");
     serve.etcd.gateway = values.is_set("enable-grpc-gateway");
     serve.etcd.pre_vote = values.is_set("pre-vote");

@@ -465,7 +465,9 @@ fn values_mean_what_they_mean_in_etcd() {
         [LogOutput::Stdout, LogOutput::File("/tmp/k.log".into())]
     );
     assert_eq!(log.level, tracing::Level::ERROR);
-    assert_eq!(served("--host-whitelist=a,b --cors=").surfaces.cors, ["*"]);
+    let unlisted = served("--host-whitelist=a,b --cors=");
+    assert!(unlisted.etcd.allows_any_origin && unlisted.surfaces.cors.is_empty());
+    assert_eq!(served("--cors=*").surfaces.cors, ["*"]);
 }
 
 #[test]

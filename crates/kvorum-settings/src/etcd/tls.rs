@@ -138,12 +138,12 @@ fn peers(values: &Values, serve: &mut MemberOptions, warnings: &mut Vec<String>)
             "cannot listen on TLS for {secure}: KeyFile and CertFile are not presented (--peer-cert-file, --peer-key-file)"
         ));
     }
+    // For `allow-plaintext`, the later check of all options has the better message.
     if let Some(plain) = listen.iter().find(|url| !is_secure(url))
-        && !serve.allow_plaintext
+        && !(serve.migrate_to_tls || serve.allow_plaintext)
     {
         return Err(format!(
-            "--listen-peer-urls: {secure} and {plain}: use either TLS or plaintext for all URLs, or set \
-             KVORUM_ALLOW_PLAINTEXT=true, with which each port accepts both"
+            "--listen-peer-urls: {secure} and {plain}: use either TLS or plaintext for all URLs"
         ));
     }
     if values.is_set("peer-client-cert-auth") && given.trusted_ca_file.is_none() {

@@ -48,7 +48,7 @@ pub fn translate(variables: &Variables) -> Result<Translation, Failure> {
     if let Some(variable) = variables.get("SERVER_ADDRESS") {
         translation.variable("listen-client", address(variable)?.to_string(), variable);
     }
-    translation.default_of(FAMILY, "allow-plaintext", "true");
+    translation.allow_plaintext(FAMILY);
     translation.default_of(FAMILY, "errors-as-text", "true");
     match switch(variables, "SERVICE_DEBUG")? {
         Some((variable, true)) => alone(&mut translation, variables, variable),

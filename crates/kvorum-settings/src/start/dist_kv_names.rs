@@ -1,8 +1,11 @@
 //! The names of dist-kv-store's variables, shared by the modules `variables` and `dist_kv`.
 
+/// The variable with the member's name.
+pub const MEMBER_NAME: &str = "SERVICE_RAFT_NODE_ID";
+
 /// Setting any of these variables selects the configuration of dist-kv-store.
 pub const VARIABLES: [&str; 11] = [
-    "SERVICE_RAFT_NODE_ID",
+    MEMBER_NAME,
     "SERVICE_RAFT_LEADER",
     "SERVICE_RAFT_STORE_DIR",
     "SERVICE_RAFT_ADDR",

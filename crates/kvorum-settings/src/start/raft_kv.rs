@@ -5,7 +5,7 @@ use std::time::Duration;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::units::format_duration;
 use kvorum_options::{Address, InitialMember};
-use kvorum_options::{EVERY_INTERFACE, HEARTBEATS_PER_ELECTION_MIN};
+use kvorum_options::{EVERY_INTERFACE, HEARTBEATS_PER_ELECTION_MIN, LOOPBACK_ORIGINS};
 
 use super::Translation;
 use super::variables::{Variable, Variables};
@@ -93,8 +93,8 @@ fn cluster(translation: &mut Translation, variables: &Variables) -> Result<(), F
         "listen-client-optional",
         format!("{},{}", at(HTTP_PORT), at(ADMIN_PORT)),
     );
-    translation.default_of(FAMILY, "allow-plaintext", "true");
-    translation.default_of(FAMILY, "cors", "*");
+    translation.allow_plaintext(FAMILY);
+    translation.default_of(FAMILY, "cors", LOOPBACK_ORIGINS);
     Ok(())
 }
 

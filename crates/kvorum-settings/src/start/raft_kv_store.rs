@@ -60,7 +60,25 @@ impl StoreFlags {
         given.iter().find(|(_, given)| *given).map(|(flag, _)| *flag)
     }
 
-    /// Says what these flags have selected, if one is set. `--port` is also the usual guess for kvorum's own port.
+    /// Refuses a port that nothing marks as meant for raft-kv-store. `--port` is also the usual guess for kvorum's own port.
+    ///
+    /// # Errors
+    /// A port is set without `--id` or `--peers`. The exit code is 2.
+    pub fn refuse_lone_port(&self) -> Result<(), Failure> {
+        let (flag, own, port) = match (self.port, self.http_port, self.metrics_port) {
+            _ if self.id.is_some() || self.peers.is_some() => return Ok(()),
+            (Some(port), _, _) => ("port", "listen-client", port),
+            (_, Some(port), _) => ("http-port", "listen-client", port),
+            (_, _, Some(port)) => ("metrics-port", "listen-metrics", port),
+            (None, None, None) => return Ok(()),
+        };
+        Err(Failure::usage(format!(
+            "--{flag} selects the defaults of {FAMILY}, which open all interfaces and keep the data in {DATA_DIR}; use \
+             --{own} 127.0.0.1:{port} instead, or add --id {ID} to get these defaults"
+        )))
+    }
+
+    /// Says what these flags have selected, if one is set.
     pub(crate) fn warning(&self, options: &MemberOptions, in_memory: bool) -> Option<String> {
         let flag = self.first()?;
         let mut addresses: Vec<String> = options.listen_client.iter().map(Address::to_string).collect();
@@ -77,7 +95,7 @@ impl StoreFlags {
                 addresses.push(format!("{optional} (if it is free)"));
             }
         }
-        let encryption = if options.allow_plaintext {
+        let encryption = if options.allow_plaintext || options.allow_plaintext_clients {
             " with plaintext allowed"
         } else {
             ""
@@ -107,7 +125,7 @@ pub fn translate(flags: &StoreFlags, native: &Flags, host: &Host) -> Result<Tran
     translation.default_of(FAMILY, "listen-peer", every_interface(PORT));
     let listen = |port, http| format!("{},{}", every_interface(port), every_interface(http));
     translation.default_of(FAMILY, "listen-client", listen(PORT, HTTP_PORT));
-    translation.default_of(FAMILY, "allow-plaintext", "true");
+    translation.allow_plaintext(FAMILY);
 
     let id = flags.id.as_deref().unwrap_or(ID);
     if matches!(id, "." | "..") || id.contains('/') {
@@ -185,9 +203,8 @@ fn directory(translation: &mut Translation, flags: &StoreFlags, native: &Flags, 
     if given.is_some() {
         translation.flag("data-dir", "data-dir", path);
         translation.consumed.push("data-dir");
-    } else if flags.id.is_some() {
-        translation.flag("id", "data-dir", path);
     } else {
+        translation.data_dir_of_id = flags.id.is_some().then(|| path.clone().into());
         translation.default_of(FAMILY, "data-dir", path);
     }
 }

@@ -19,6 +19,8 @@ pub enum EnvFile<'a> {
     /// `.env` in the working directory, if it exists. Only variables of dist-kv-store are read from it, because the
     /// file may belong to another program.
     Default,
+    /// Like [`EnvFile::Default`], but only if the file names a member.
+    DefaultOfMember,
     /// No file.
     None,
     /// The file at this path. All variables are read from it.
@@ -26,10 +28,10 @@ pub enum EnvFile<'a> {
 }
 
 impl<'a> EnvFile<'a> {
-    /// Translates `--env-file`. Without the flag, the default `.env` is read; with an empty value, no file is read.
-    pub fn of(flag: Option<&'a Path>) -> Self {
+    /// Translates `--env-file`. Without the flag, `default` is read; with an empty value, no file is read.
+    pub fn of(flag: Option<&'a Path>, default: Self) -> Self {
         match flag {
-            None => EnvFile::Default,
+            None => default,
             Some(path) if path.as_os_str().is_empty() => EnvFile::None,
             Some(path) => EnvFile::Given(path),
         }
@@ -121,6 +123,12 @@ impl Variables {
                 variables.take(path, &text, true, &outside)?;
             }
             EnvFile::Default => variables.read_default(&directory.join(DEFAULT_FILE), &outside)?,
+            EnvFile::DefaultOfMember => {
+                variables.read_default(&directory.join(DEFAULT_FILE), &outside)?;
+                if !variables.all.contains_key(dist_kv_names::MEMBER_NAME) {
+                    variables = Variables::default();
+                }
+            }
         }
         for (name, value) in environment {
             let Ok(name) = name.into_string() else { continue };
@@ -337,7 +345,8 @@ mod tests {
         );
         std::fs::write(dir.path().join(".env"), b"A=\xff").unwrap();
         assert!(read().warnings[0].contains(".env"), "{:?}", read().warnings);
-        let none = Variables::read([], EnvFile::of(Some(Path::new(""))), dir.path()).unwrap();
+        let none =
+            Variables::read([], EnvFile::of(Some(Path::new("")), EnvFile::Default), dir.path()).unwrap();
         assert!(none.warnings.is_empty());
     }
 

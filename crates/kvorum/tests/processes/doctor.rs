@@ -235,7 +235,7 @@ async fn troubles_of_settings_and_clients_are_found() {
     let mut member = Member::new(
         "one",
         dir.path(),
-        &["--history=0", "--quota-bytes=24MiB", "--allow-plaintext"],
+        &["--history=0", "--quota-bytes=24MiB", "--allow-plaintext-clients"],
     );
     let files = [("cert", "one.crt"), ("key", "one.key"), ("trusted-ca", "ca.crt")];
     member

@@ -28,7 +28,7 @@ async fn half_open_handshakes_make_room_on_the_client_port_and_the_peer_port() {
         ["n1.crt", "n1.key", "ca.crt"].map(|file| dir.path().join(file).display().to_string());
     // Plaintext is allowed beside TLS, so that the test's ordinary clients can connect.
     let settings = [
-        "--allow-plaintext",
+        "--migrate-to-tls",
         "--connections-max=32",
         &format!("--cert-file={cert}"),
         &format!("--key-file={key}"),

@@ -68,7 +68,7 @@ async fn a_running_cluster_moves_to_tls_and_no_write_fails() {
     });
     roll(&mut cluster, |name, before| {
         let certified = of_member(&certificates, name);
-        let both = ["--allow-plaintext".to_owned()];
+        let both = ["--migrate-to-tls".to_owned()];
         before.iter().cloned().chain(certified).chain(both).collect()
     })
     .await;
@@ -79,13 +79,13 @@ async fn a_running_cluster_moves_to_tls_and_no_write_fails() {
             .iter()
             .map(|member| std::fs::read_to_string(&member.log).unwrap())
     };
-    assert!(logs().any(|log| log.contains("connected without TLS, which allow-plaintext permits")));
+    assert!(logs().any(|log| log.contains("connected without TLS, which migrate-to-tls permits")));
     // New connections are opened with new certificates, whose authority is the same.
     for name in ["n1", "n2", "n3"] {
         certify(&certificates, &["member", name, "--replace"]).await;
     }
     roll(&mut cluster, |_, before| {
-        let rest = before.iter().filter(|setting| *setting != "--allow-plaintext");
+        let rest = before.iter().filter(|setting| *setting != "--migrate-to-tls");
         rest.cloned().collect()
     })
     .await;

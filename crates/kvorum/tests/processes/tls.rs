@@ -217,7 +217,7 @@ async fn console_uses_its_certificate_only_for_callers_with_the_printed_secret()
 async fn clients_without_tls_are_named_and_counted_while_they_are_permitted() {
     let _turn = turn().await;
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-    let secured = Secured::start(dir.path(), &["--allow-plaintext"]).await;
+    let secured = Secured::start(dir.path(), &["--migrate-to-tls"]).await;
     let address = &secured.member.client;
     let plaintext = async || {
         let page = get(address, "/metrics").await.unwrap();
@@ -241,7 +241,7 @@ async fn clients_without_tls_are_named_and_counted_while_they_are_permitted() {
     .await;
     secured
         .member
-        .wait_for_log("connected without TLS, which allow-plaintext permits")
+        .wait_for_log("connected without TLS, which migrate-to-tls permits")
         .await;
 }
 

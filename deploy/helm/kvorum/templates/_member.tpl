@@ -38,6 +38,9 @@
 {{- with int64 $root.Values.initialSnapshot.revisionBump }}
 - --initial-revision-bump={{ . }}
 {{- end }}
+{{- if $root.Values.initialSnapshot.keepRevisions }}
+- --initial-keep-revisions=true
+{{- end }}
 {{- end }}
 {{- include "kvorum.backupArgs" . }}
 {{- include "kvorum.standbyArgs" . }}

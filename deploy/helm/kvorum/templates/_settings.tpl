@@ -20,7 +20,12 @@
 {{- end }}
 {{- range $flag, $value := $settings }}
 {{- if not (kindIs "invalid" $value) }}
-- {{ printf "--%s=%s" $flag (include "kvorum.settingText" $value) | quote }}
+{{- $text := include "kvorum.settingText" $value }}
+{{- /* A member needs a unit for these two. In the values, a bare number means hours, as for the history. */}}
+{{- if and (has $flag (list "backup-base-interval" "scrub-interval")) (regexMatch "^[0-9.]*[1-9][0-9.]*$" $text) }}
+{{- $text = print $text "h" }}
+{{- end }}
+- {{ printf "--%s=%s" $flag $text | quote }}
 {{- end }}
 {{- end }}
 {{- end }}
@@ -53,6 +58,10 @@
 {{- $faults = append $faults (printf "settings.%s cannot be %q (the most is 32000 bytes)" $name $text) }}
 {{- end }}
 {{- end }}
+{{- end }}
+{{- $isOn := "^(?i:true|t|1)$" }}
+{{- if and (get .Values.settings "allow-plaintext" | toString | regexMatch $isOn) (not (get .Values.settings "migrate-to-tls" | toString | regexMatch $isOn)) }}
+{{- $faults = append $faults "settings.allow-plaintext cannot be set beside the members' certificates (remove it; only during a migration to TLS, set settings.migrate-to-tls, which also opens the peer port)" }}
 {{- end }}
 {{- with $faults }}{{ fail (join "; " .) }}{{ end }}
 {{- end }}

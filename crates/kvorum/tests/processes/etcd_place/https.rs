@@ -170,7 +170,7 @@ async fn peers_move_to_https(flags: &[(&str, &str)]) {
     .await;
     restart(second, &path, &plain[1]).await;
     restart(first, &path, &moved[0]).await;
-    let log = first.wait_for_log("set KVORUM_ALLOW_PLAINTEXT=true").await;
+    let log = first.wait_for_log("enable TLS on that member").await;
     assert!(!log.contains("connected without TLS"), "{log}");
 }
 
