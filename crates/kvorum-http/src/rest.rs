@@ -96,6 +96,9 @@ fn asked(method: &str, path: &str) -> Option<HttpCall> {
     }
 }
 
+/// The paths of the JSON gateway that etcd lacks.
+const OWN_METHODS: &str = "/v3/kvorum/";
+
 /// The OpenAPI 3 description of all REST routes.
 pub(crate) const OPENAPI: &str = include_str!("rest/openapi.json");
 
@@ -135,8 +138,9 @@ async fn route(inner: &Inner, mut request: Request<Incoming>) -> Response<Body> 
             urls,
         )
     };
-    let is_open_as_in_etcd =
-        core.options.etcd.allows_any_origin && (endpoint == Endpoint::Gateway || endpoint.is_of_etcd());
+    let is_route_of_etcd =
+        endpoint.is_of_etcd() || (endpoint == Endpoint::Gateway && !path.starts_with(OWN_METHODS));
+    let is_open_as_in_etcd = core.options.etcd.allows_any_origin && is_route_of_etcd;
     let caller = match caller {
         Caller::Allowed(_) | Caller::Foreign if is_open_as_in_etcd => {
             Caller::Allowed(HeaderValue::from_static("*"))

@@ -206,7 +206,12 @@ async fn etcds_default_origins_cover_only_etcds_routes() {
     let (_turn, dir) = (turn().await, directory());
     let mut member = start_with_etcds_flags(dir.path(), "").await;
     assert!(is_readable(&member, "POST", "/v3/kv/range", r#"{"key":"aw=="}"#).await);
-    for (method, path) in [("GET", "/v1/keys/k"), ("GET", "/kv/k"), ("DELETE", "/v1/keys/k")] {
+    for (method, path) in [
+        ("GET", "/v1/keys/k"),
+        ("GET", "/kv/k"),
+        ("DELETE", "/v1/keys/k"),
+        ("POST", "/v3/kvorum/checkup"),
+    ] {
         assert!(!is_readable(&member, method, path, "").await, "{method} {path}");
     }
     assert!(member.client().get("k").await.unwrap().is_some());
@@ -219,6 +224,7 @@ async fn etcds_default_origins_cover_only_etcds_routes() {
     let other_dir = directory();
     let listing = start_with_etcds_flags(other_dir.path(), "--cors=http://page.example").await;
     assert!(is_readable(&listing, "GET", "/v1/keys/k", "").await);
+    assert!(is_readable(&listing, "POST", "/v3/kvorum/checkup", "").await);
 }
 
 #[tokio::test]
