@@ -1056,7 +1056,7 @@ pub(super) static TABLE: &[Setting] = &[
         h,
         "history",
         "How long automatic compaction keeps old revisions (0: forever). Applies when the cluster is bootstrapped or \
-         restored; `kvorum settings` changes it later",
+         restored, and when a member restarts with a longer value; `kvorum settings` also changes it",
         serve.history
     ),
     duration!(
