@@ -74,7 +74,7 @@ def test_copies_survive_compaction_and_restore_that_reuses_revisions(tmp_path, p
                 cluster.kill(0)
                 shutil.rmtree(cluster.data_dir(0))
                 identity = [f"--name={cluster.member_name(0)}", f"--initial-cluster={cluster.initial_cluster()}"]
-                kvorum("restore", snapshot, f"--data-dir={cluster.data_dir(0)}", *identity)
+                kvorum("restore", snapshot, "--keep-revisions", f"--data-dir={cluster.data_dir(0)}", *identity)
                 cluster.start(0)
                 history.go_back(saved_revision)
                 # The followers' last revision exists again, with other keys.

@@ -61,7 +61,7 @@ def start_restored(world: World) -> None:
 
 
 def choose_bump(world: World) -> int:
-    """Returns 0, or a bump that leads above all revisions that clients have seen. A standby needs that to rejoin."""
+    """Returns 0 for the default, or a bump above all revisions that clients have seen, which a standby needs."""
     if not world.other_site and world.chance(0.7):
         world.headers.forget_revision()
         return 0

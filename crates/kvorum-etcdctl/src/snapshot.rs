@@ -68,6 +68,8 @@ pub fn restore(path: &Path, matches: &ArgMatches) -> Result<(), Failed> {
     let mut how = RestoreOptions::default();
     how.skip_hash_check = matches.get_flag("skip-hash-check");
     how.bump_revision = *matches.get_one("bump-revision").expect("it has a default");
+    // Like etcdutl, this raises the revision only on request.
+    how.keep_revisions = true;
     if matches.get_flag("mark-compacted") != (how.bump_revision > 0) {
         return Err(Failed::arguments(
             "--mark-compacted required if --bump-revision > 0, and disallowed otherwise",

@@ -62,9 +62,9 @@ pub struct FormationOptions {
     pub founded_file: Option<PathBuf>,
     /// The snapshot with which the cluster is founded.
     pub initial_snapshot: Option<PathBuf>,
-    /// Added to the revision of that snapshot.
+    /// Added to the revision of the initial data; 0 for the default bump.
     pub initial_revision_bump: usize,
-    /// Whether that snapshot's revisions and history stay as they are.
+    /// Whether the revisions and the history of the initial data stay as they are.
     pub initial_keep_revisions: bool,
     /// The location of the backup with which the cluster is founded; empty for none.
     pub initial_backup: String,
@@ -123,6 +123,7 @@ impl FormationOptions {
                 ("initial-snapshot", self.initial_snapshot.is_some()),
                 ("initial-backup", !self.initial_backup.is_empty()),
                 ("initial-revision-bump", self.initial_revision_bump != 0),
+                ("initial-keep-revisions", self.initial_keep_revisions),
             ];
             return refuse_first(&given, "needs discover; set that, or remove it").map(|()| None);
         };
@@ -194,6 +195,13 @@ impl FormationOptions {
         require(self.has_initial_data() || self.initial_revision_bump == 0, || {
             "initial-revision-bump needs initial-snapshot or initial-backup".to_owned()
         })?;
+        require(self.has_initial_data() || !self.initial_keep_revisions, || {
+            "initial-keep-revisions needs initial-snapshot or initial-backup".to_owned()
+        })?;
+        require(
+            self.initial_revision_bump == 0 || !self.initial_keep_revisions,
+            || "initial-revision-bump and initial-keep-revisions exclude each other; remove one".to_owned(),
+        )?;
         let absolute = |path: &PathBuf| std::path::absolute(path).unwrap_or_else(|_| path.clone());
         let file = self.founded_file.as_ref().map(absolute);
         require(
@@ -295,6 +303,21 @@ mod tests {
         refuses("a", "a=h:1,b=h:1", |_, _| {}, "twice");
         refuses("a", "a=h:1", |own, _| own.size = 2, "only 1 members");
         refuses("a", "a=h:1", |_, serve| serve.join = true, "join conflicts");
+        refuses(
+            "a",
+            "a=h:1",
+            |own, _| own.initial_keep_revisions = true,
+            "needs initial-snapshot",
+        );
+        refuses(
+            "a",
+            "a=h:1",
+            |own, _| {
+                own.initial_snapshot = Some("file".into());
+                (own.initial_keep_revisions, own.initial_revision_bump) = (true, 1);
+            },
+            "exclude each other",
+        );
         refuses(
             "a",
             "a=h:1",

@@ -21,8 +21,8 @@ use crate::inspect::words::count;
 use crate::{Format, Output, is_dash};
 
 const AFTER_HELP: &str = "\
-Clients may have seen later revisions than the restored one. After the restore of a backup, the cluster therefore continues at a \
-higher revision, without the history, so that watchers start over. A snapshot or a data directory keeps its revisions and its history.";
+Clients may have seen later revisions than the restored one. The cluster therefore continues at a higher revision, without the \
+history, so that fencing tokens rise, old ETags fail, and watchers start over.";
 
 /// Create the data directory of a new cluster from a backup, a snapshot or an old data directory
 #[derive(Args)]
@@ -47,13 +47,13 @@ pub struct RestoreArgs {
     takeover: TakeoverArgs,
     #[command(flatten)]
     member: MemberArgs,
-    /// Add this to the revision, and drop the history, so that watchers start over
+    /// Add this to the revision, instead of the default bump
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     bump_revision: Option<u64>,
     /// etcdutl's flag; --bump-revision implies it
     #[arg(long = "mark-compacted", hide = true, requires = "bump_revision")]
     _mark_compacted: bool,
-    /// Keep the revisions and the history of a backup, too. Restart all clients afterwards
+    /// Keep the revisions and the history. If the old cluster took later writes, restart all clients afterwards
     #[arg(long, conflicts_with = "bump_revision")]
     keep_revisions: bool,
     /// Accept a snapshot of etcd whose checksum is missing or wrong, such as a copy of member/snap/db
@@ -179,10 +179,7 @@ fn of_one_state(
     })?;
     print_notes(&report);
     let (keys, revision) = (report.restored.keys, report.restored.revision);
-    match how.bump_revision {
-        0 => warn_of_reused_revisions(revision, "with --bump-revision 1000000000"),
-        _ => note_dropped_history(revision),
-    }
+    note_revisions(how, revision);
     give_to_owner(&options.data_dir)?;
     eprintln!(
         "restored {} at revision {revision}; start the member with `{}`",
@@ -190,10 +187,9 @@ fn of_one_state(
         starting(options)
     );
     if is_json {
-        let old_revision = revision - how.bump_revision as i64;
         println!(
             "{}",
-            json!({"revision": old_revision, "keys": keys, "new_revision": revision})
+            json!({"revision": report.source_revision, "keys": keys, "new_revision": revision})
         );
     }
     Ok(())
@@ -218,10 +214,7 @@ pub(crate) fn of_backup(
     let moment = report.moment.expect("the source is a backup");
     print_notes(&report);
     let (keys, revision) = (report.restored.keys, report.restored.revision);
-    match how.keep_revisions {
-        true => warn_of_reused_revisions(revision, "without --keep-revisions"),
-        false => note_dropped_history(revision),
-    }
+    note_revisions(how, revision);
     give_to_owner(&options.data_dir)?;
     let mut out = Output::start();
     if is_json {
@@ -246,8 +239,14 @@ pub(crate) fn of_backup(
     out.end()
 }
 
-fn note_dropped_history(revision: i64) {
-    eprintln!("the revision is raised to {revision} and the history is dropped, so that watchers start over");
+/// Says what the restored `revision` means for clients.
+fn note_revisions(how: &RestoreOptions, revision: i64) {
+    match how.keep_revisions {
+        true => warn_of_reused_revisions(revision, "without --keep-revisions"),
+        false => eprintln!(
+            "the revision is raised to {revision} and the history is dropped, so that watchers start over"
+        ),
+    }
 }
 
 fn starting(options: &MemberOptions) -> String {

@@ -46,6 +46,7 @@ pub(super) fn restore_initial_data(options: &MemberOptions) -> Result<(), StartE
     let formation = &options.formation;
     let how = RestoreOptions {
         bump_revision: formation.initial_revision_bump as u64,
+        keep_revisions: formation.initial_keep_revisions,
         ..RestoreOptions::default()
     };
     let from_backup = || -> Result<RestoreReport, restore::Error> {
@@ -67,11 +68,6 @@ pub(super) fn restore_initial_data(options: &MemberOptions) -> Result<(), StartE
     let report = restored.map_err(|error| StartError::Other(format!("{source}: {error}")))?;
     if let Some(moment) = report.moment {
         tracing::info!("restored {moment} from the backup");
-    } else if how.bump_revision == 0 {
-        tracing::warn!(
-            "the revision goes back to that of the snapshot; restart all clients that watch or cache keys, such as \
-             Kubernetes API servers and Patroni"
-        );
     }
     let (revision, keys) = (report.restored.revision, report.restored.keys);
     tracing::info!(revision, keys, "bootstrapping a cluster from {source}");

@@ -34,6 +34,7 @@ pub(super) fn copy_source(options: &MemberOptions, context: &StartContext<'_>) -
     let followed = runtime.block_on(kvorum_follow::cluster_id(source));
     let how = RestoreOptions {
         follows: Some(followed.map_err(cannot)?),
+        keep_revisions: true,
         ..RestoreOptions::default()
     };
     runtime

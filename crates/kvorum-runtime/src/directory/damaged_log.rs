@@ -96,7 +96,7 @@ impl Directory {
 /// The command that recovers the store of a data directory, in backquotes.
 pub(super) fn restore_store_only(data_dir: &Path) -> String {
     format!(
-        "`kvorum restore {} --store-only --bump-revision 1000000000 --data-dir NEW_DIR`",
+        "`kvorum restore {} --store-only --data-dir NEW_DIR`",
         word(&data_dir.to_string_lossy())
     )
 }

@@ -170,7 +170,7 @@ async fn restore_names_what_is_wrong_with_a_file_of_etcd_and_what_clients_will_s
     }
     let restored = try_run(&[&restore[..], &["--skip-hash-check"]].concat()).await;
     assert!(
-        restored.code == Some(0) && restored.stderr.contains("--bump-revision"),
+        restored.code == Some(0) && restored.stderr.contains("the revision is raised"),
         "{restored:?}"
     );
     start(&mut cluster, 0, &[]);

@@ -12,7 +12,7 @@ use kvorum_options::backup::BackupMoment;
 use tempfile::TempDir;
 
 use super::replay::{Reached, Replay, plan};
-use super::revisions::{fixed_bump, rising_bump};
+use super::revisions::note_on_fixed_bump;
 use super::state::{State, new_store};
 use super::{Error, ErrorKind, Progress, RestoreOptions, RestoreReport, SnapshotFormat, restore_with, tools};
 
@@ -211,19 +211,11 @@ impl Backup {
         let mut notes = Vec::new();
         let is_alone = options.initial_members().len() == 1;
         let mut report = self.around_damage(&self.substitutes, &mut notes, |way| {
-            restore_with(options, |_, store| {
+            restore_with(options, how, |_, store| {
                 let mut replay = Replay::begin(options, &self.archive, way, store, progress)?;
                 replay.run_to(self.plan.stop, progress)?;
                 reached = replay.finish(self.plan.stop)?;
-                let usual = match is_alone {
-                    true => rising_bump(reached.point.revision, &self.newest, now_ms()),
-                    false => fixed_bump(reached.point.revision, &self.newest),
-                };
-                let how = RestoreOptions {
-                    bump_revision: bump.unwrap_or(usual),
-                    ..RestoreOptions::default()
-                };
-                Ok((State::of_machine(replay.into_machine(), 0), how))
+                Ok((State::of_machine(replay.into_machine(), 0), self.newest))
             })
         })?;
 
@@ -240,12 +232,7 @@ impl Backup {
                 notes.push(CLOCK_BEHIND.to_owned());
             }
         } else if bump != Some(0) {
-            notes.push(format!(
-                "this bump does not depend on earlier restores; to go on above one that clients have used, restore every member \
-                 with the same --bump-revision (or --initial-revision-bump) above their last revision; {} is above the restores \
-                 without that option so far",
-                rising_bump(moment.revision, &self.newest, now_ms())
-            ));
+            notes.push(note_on_fixed_bump(moment.revision, &self.newest, now_ms()));
         }
         report.notes.extend(notes);
         report.moment = Some(moment);

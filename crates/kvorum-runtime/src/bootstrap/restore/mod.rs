@@ -1,6 +1,6 @@
 //! Creates the data directory for a member of a new cluster. The source is a saved snapshot, a backup, or the data directory of a
-//! member whose cluster is lost; either may be kvorum's or etcd's. The new cluster has the keys, history, leases and users
-//! of the old cluster, but none of its members.
+//! member whose cluster is lost; either may be kvorum's or etcd's. The new cluster has the keys, leases and users
+//! of the old cluster, but none of its members. By default, it goes on from a higher revision, without the history.
 //!
 //! The Raft log starts from scratch, so it does not match the restored store yet. The store has an install record with the
 //! snapshot's index and term. On its first start, the member resets the log to that position.
@@ -24,6 +24,7 @@ pub(crate) mod working_copy;
 use std::io::Read;
 use std::path::Path;
 
+use kvorum_api::activity::now_ms;
 use kvorum_api::admin::etcd_ids::first_8;
 use kvorum_backup::Point;
 use kvorum_model::Revision;
@@ -94,9 +95,9 @@ pub struct RestoreOptions {
     pub skip_hash_check: bool,
     /// Added to the revision. Unless it is 0, the whole history is compacted, so that watchers start over.
     ///
-    /// With 0, a backup goes on above all revisions that it knows, and a cluster of one also above earlier restores.
+    /// With 0, the cluster goes on far above all revisions that the source knows, and a cluster of one also above earlier restores.
     pub bump_revision: u64,
-    /// Go on with the revision and the history of a backup's moment, unless there is a `bump_revision`.
+    /// Go on with the revision and the history of the source, unless there is a `bump_revision`.
     pub keep_revisions: bool,
     /// Read only the store of a data directory, whose log is damaged or lost. The latest writes may then be missing.
     pub store_only: bool,
@@ -110,6 +111,8 @@ pub struct RestoreOptions {
 pub struct RestoreReport {
     /// The revision and key count of the restored store.
     pub restored: Restored,
+    /// The revision of the source, before any bump.
+    pub source_revision: Revision,
     /// The moment, if the source is a backup.
     pub moment: Option<Point>,
     /// Number of entries at the end of a directory's log that may not have been committed. Their writes are restored, although the
@@ -131,7 +134,7 @@ pub fn restore_from(
     how: &RestoreOptions,
     progress: Progress<'_>,
 ) -> Result<RestoreReport, Error> {
-    check_bump(how)?;
+    check_bump(how.bump_revision)?;
     // The target is about to be created, and must not pass for a missing source of the same name.
     let is_directory = matches!(source, Source::Path(dir) if dir.is_dir());
     if how.store_only && !is_directory {
@@ -142,45 +145,51 @@ pub fn restore_from(
     if let Source::Backup(backup) = source {
         return backup.restore(options, how, progress);
     }
-    restore_with(options, |stage, store| {
-        let state = match source {
+    restore_with(options, how, |stage, store| {
+        let mut state = match source {
             Source::Path(dir) if how.store_only => State::of_store(dir, store, stage, progress)?,
             Source::Path(dir) if is_directory => State::of_directory(options, dir, store, stage, progress)?,
             source => State::of_snapshot(Saved::open(source, stage)?, store, how, progress)?,
         };
-        Ok((state, how.clone()))
+        let newest = state.last_point(now_ms())?;
+        if how.bump_revision == 0 && !how.keep_revisions && options.initial_members().len() > 1 {
+            let note = revisions::note_on_fixed_bump(newest.revision, &newest, now_ms());
+            state.notes.push(note);
+        }
+        Ok((state, newest))
     })
 }
 
-fn check_bump(how: &RestoreOptions) -> Result<(), Error> {
-    match how.bump_revision > BUMP_MAX {
+fn check_bump(bump: u64) -> Result<(), Error> {
+    match bump > BUMP_MAX {
         true => Err(ErrorKind::Invalid.because(format!("--bump-revision must be at most {BUMP_MAX}"))),
         false => Ok(()),
     }
 }
 
-/// Fills `options.data_dir` with the state that `load` reads into a store. `load` also gets a directory for temporary files.
+/// Fills `options.data_dir` with the state that `load` reads into a store. `load` also gets a directory for temporary files,
+/// and also returns the last point of the old cluster that the source knows.
 fn restore_with(
     options: &MemberOptions,
-    load: impl FnOnce(&Path, LsmStore) -> Result<(State, RestoreOptions), Error>,
+    how: &RestoreOptions,
+    load: impl FnOnce(&Path, LsmStore) -> Result<(State, Point), Error>,
 ) -> Result<RestoreReport, Error> {
     target::make(options, |stage| {
         let incarnation =
             crate::directory::incarnation().map_err(|error| ErrorKind::Unavailable.because(error))?;
         let mut identity = super::initial::identity(options, incarnation);
-        let (mut state, how) = load(stage, state::new_store(options, &stage.join("store"))?)?;
-        check_bump(&how)?;
+        let (mut state, newest) = load(stage, state::new_store(options, &stage.join("store"))?)?;
+        let is_alone = identity.initial_members.len() == 1;
+        let bump = revisions::bump(how, is_alone, state.machine.revision(), &newest, now_ms());
+        check_bump(bump)?;
         state.follows = how.follows;
-        let members = match identity.initial_members.len() {
-            1 => Vec::new(),
-            _ => initial_records(options),
+        let members = match is_alone {
+            true => Vec::new(),
+            false => initial_records(options),
         };
         let configuration = Configuration::of_voters(identity.initial_members.iter().copied());
         // Raft takes equal indexes for equal data. So members with different data must not belong to one cluster.
-        let content = format!(
-            "{:?}",
-            (state.machine.digest(), state.machine.applied(), how.bump_revision)
-        );
+        let content = format!("{:?}", (state.machine.digest(), state.machine.applied(), bump));
         identity.token_hash ^= u128::from(first_8(&Sha256::digest(content)));
         let replaced = state.machine.cluster().uuid;
         if replaced != 0 {
@@ -191,7 +200,7 @@ fn restore_with(
 
         // The new cluster has no role among sites, so the old one must be read first.
         let following = state.machine.reader().view().following();
-        let mut report = state.found(options, &configuration, members, how.bump_revision as Revision)?;
+        let mut report = state.found(options, &configuration, members, bump as Revision)?;
         if let Some(advice) = following.as_deref().and_then(site_advice::after_restore) {
             report.notes.push(format!("warning: {advice}"));
         }

@@ -1,12 +1,14 @@
-//! Chooses the revision from which a cluster goes on after the restore of a backup.
+//! Chooses the revision from which a cluster goes on after a restore.
 //!
-//! Clients may have seen the revisions of an earlier restore. The backup does not know of it, and may be read-only. So the
+//! Clients may have seen the revisions of an earlier restore. The source does not know of it, and may be read-only. So the
 //! revision comes from the clock, which counts faster than a cluster writes. Each restored cluster stays below that count, and
 //! the next restore begins above it, from whichever of their backups.
 
 use kvorum_backup::Point;
 
-/// A fixed bump is a multiple of this, and ends at least half of it above the newest revision that the backup knows.
+use super::RestoreOptions;
+
+/// A fixed bump is a multiple of this, and ends at least half of it above the newest revision that the source knows.
 const BUMP_UNIT: u64 = 1_000_000_000;
 /// The count begins on 2026-01-01, here in Unix ms.
 const EPOCH_MS: u64 = 1_767_225_600_000;
@@ -17,8 +19,28 @@ fn count(wall_ms: u64) -> u64 {
     wall_ms.saturating_sub(EPOCH_MS).saturating_mul(REVISIONS_PER_MS)
 }
 
+/// What a restore adds to the restored `revision`. `newest` is the last point of the old cluster that the source knows.
+pub(super) fn bump(how: &RestoreOptions, is_alone: bool, revision: i64, newest: &Point, now_ms: u64) -> u64 {
+    match how.bump_revision {
+        0 if how.keep_revisions => 0,
+        0 if is_alone => rising_bump(revision, newest, now_ms),
+        0 => fixed_bump(revision, newest),
+        chosen => chosen,
+    }
+}
+
+/// What the operator must know about a bump that does not come from the clock.
+pub(super) fn note_on_fixed_bump(revision: i64, newest: &Point, now_ms: u64) -> String {
+    format!(
+        "this bump does not depend on earlier restores; to go on above one that clients have used, restore every member \
+         with the same --bump-revision (or --initial-revision-bump) above their last revision; {} is above the restores \
+         without that option so far",
+        rising_bump(revision, newest, now_ms)
+    )
+}
+
 /// The bump of the restored `revision` that members agree on although they are restored at different times.
-pub(super) fn fixed_bump(revision: i64, newest: &Point) -> u64 {
+fn fixed_bump(revision: i64, newest: &Point) -> u64 {
     let ahead = (newest.revision - revision).max(0) as u64;
     (ahead + BUMP_UNIT / 2).next_multiple_of(BUMP_UNIT)
 }

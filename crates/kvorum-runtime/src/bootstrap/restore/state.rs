@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use kvorum_backup::Point;
 use kvorum_etcd::{Converted, Database, Replay};
 use kvorum_model::{MemberRecord, Revision, limits};
 use kvorum_mvcc::follow::Following;
@@ -209,6 +210,18 @@ impl State {
         }
     }
 
+    /// The revision and the time of this state. A state without a wall clock, such as one of etcd, counts as that of `now_ms`.
+    pub(super) fn last_point(&self, now_ms: u64) -> Result<Point, StoreError> {
+        let view = self.machine.reader().view();
+        let mut point = Point::default();
+        point.revision = self.machine.revision();
+        point.wall_ms = match view.wall_offset_ms()? {
+            Some(offset_ms) => view.time_ms().saturating_add_signed(offset_ms),
+            None => now_ms,
+        };
+        Ok(point)
+    }
+
     /// Gives the state its new members, and makes the store current.
     pub(crate) fn found(
         &mut self,
@@ -243,6 +256,7 @@ impl State {
         };
         Ok(RestoreReport {
             restored,
+            source_revision: restored.revision - revision_bump,
             moment: None,
             in_doubt: self.in_doubt,
             notes,
