@@ -6,7 +6,7 @@ import shutil
 from pathlib import Path
 
 from machine import TOKEN, Data, Layout, Machine, initial_cluster
-from processes import Process, execute
+from processes import Outcome, Process, execute
 from waiting import NotYet, Violation, eventually
 
 NOTHING: Data = {}
@@ -98,10 +98,13 @@ class Procedure:
         for machine in cluster:
             machine.expect(SAVED)
 
+    def try_command(self, machine: Machine, *arguments: str) -> Outcome:
+        endpoint = f"--endpoints=127.0.0.1:{machine.client_port}"
+        return execute([str(machine.program), *arguments, endpoint], machine.log.with_name("commands.log"))
+
     def administer(self, machine: Machine, *arguments: str) -> None:
         def attempt() -> None:
-            endpoint = f"--endpoints=127.0.0.1:{machine.client_port}"
-            outcome = execute([str(machine.program), *arguments, endpoint], machine.log.with_name("commands.log"))
+            outcome = self.try_command(machine, *arguments)
             if not outcome.succeeded:
                 raise NotYet(outcome.output)
 
@@ -134,6 +137,8 @@ class Discard(Procedure):
         def has_store() -> None:
             parents = (".", "data", "data/member/kvorum")
             if not any((self.victim.disks / parent / "store/CURRENT").exists() for parent in parents):
+                # The permission lets the member begin without its peer. The command fails for lack of a quorum.
+                self.try_command(self.victim, "cluster", "found", "--wait=1s")
                 raise NotYet("it has none")
 
         self.victim.start(self.pair)

@@ -123,8 +123,7 @@ def backed_up_writes(world: World) -> frozenset[Write]:
 
 def recover_lost_majority(world: World) -> None:
     """The survivor may be ahead of the backup, or behind it. The cluster owes the writes of both."""
-    # With --initial-cluster, only the backup keeps empty members from bootstrapping while the survivor reboots.
-    with disaster(world, needs_backup=world.cluster.kind is Kind.LISTED or world.chance(0.7)):
+    with disaster(world, needs_backup=world.chance(0.7)):
         survivor, *victims = world.shuffled(world.cluster.members)
         if world.chance(0.5):
             world.stop([survivor])

@@ -130,7 +130,7 @@ def empty_directory(world: World) -> None:
     world.stop([member])
     world.empty([member])
     cluster.note_change()
-    # A majority of empty members with --initial-cluster is a new cluster by its settings.
+    # With --initial-cluster, empty members may be a new cluster: all of them, or with etcd's flags a majority.
     if cluster.kind is Kind.DISCOVER or len(cluster.members) - len(cluster.intact) < cluster.majority:
         world.start([member])
         let_start([member])

@@ -2,6 +2,8 @@
 //!
 //! - What is on the disk outranks the options. Options that bootstrap, copy or join count only for a directory without data.
 //! - An empty member never bootstraps against evidence of a cluster, unless an operator forces it or names the initial data.
+//! - Initial members bootstrap only after all of them have answered, unless an operator permits it: a silent one may have the data.
+//! - A restored cluster of one does not begin to serve beside a listed member that has other data.
 //! - An empty member joins a cluster that expects it. A member with data gives it up only for its own cluster.
 //!
 //! [`choose`] asks for the evidence that it lacks, so a start sends only the questions whose answers matter.
@@ -50,6 +52,10 @@ pub enum Obstacle {
     UnreadBackup,
     /// A peer that may know of a cluster has given no final answer yet.
     Grace,
+    /// These initial members do not answer, and may have the data of a cluster.
+    Missing(Vec<String>),
+    /// This member was restored as a cluster of one, and these listed members have the data of other clusters.
+    Apart(Vec<String>),
     NotExpected,
     /// The cluster of this caller has refused to admit the member, for this reason.
     NotAdmitted(Caller, String),
@@ -117,6 +123,7 @@ pub fn choose(evidence: &Evidence) -> Step {
         (OnDisk::Outdated, _) => Step::Discard,
         (_, Wish::Discover(own)) => discover(evidence, own),
         _ if asks_peers && evidence.peers.is_none() => Step::Ask(Question::Peers),
+        (OnDisk::Member(_), _) if evidence.begins_restored_alone() => begin_restored(peers),
         (OnDisk::Member(uuid), _) => replacement(uuid, peers).unwrap_or(Step::Take(Origin::Own)),
         (OnDisk::Damaged(uuid), _) => replacement(uuid, peers).unwrap_or(Step::Wait(Obstacle::DamagedLog)),
         (OnDisk::Barred(uuid), _) => replacement(uuid, peers).unwrap_or(Step::Refuse(Refusal::Barred)),
@@ -132,6 +139,21 @@ fn replacement(uuid: u128, peers: &[Peer]) -> Option<Step> {
         .filter_map(Peer::firm_invitation)
         .find(|invitation| invitation.cluster_uuid == uuid)
         .map(|invitation| Step::Take(Origin::Announced(invitation)))
+}
+
+/// The step of a restored cluster of one before its first election. After the same restore on each machine, every member would
+/// serve alone. No force helps, because it reaches all waiting members.
+fn begin_restored(peers: &[Peer]) -> Step {
+    let others = names(peers, Peer::has_other_data);
+    match others.is_empty() {
+        true => Step::Take(Origin::Own),
+        false => Step::Wait(Obstacle::Apart(others)),
+    }
+}
+
+fn names(peers: &[Peer], is_meant: impl Fn(&Peer) -> bool) -> Vec<String> {
+    let meant = peers.iter().filter(|peer| is_meant(peer));
+    meant.map(|peer| peer.name.clone()).collect()
 }
 
 fn without_data(evidence: &Evidence, peers: &[Peer]) -> Step {
@@ -211,8 +233,14 @@ fn bootstrap(evidence: &Evidence, peers: &[Peer]) -> Step {
         return step;
     }
 
+    // The first member that begins decides for all, so a member that dies after its answer does not hold up the rest.
+    let missing = names(peers, |peer| peer.answer == Answer::Silent);
+    if !missing.is_empty() && !evidence.is_permitted && !peers.iter().any(Peer::has_begun) {
+        return Step::Wait(Obstacle::Missing(missing));
+    }
+
     // A survivor may be starting, or replaying its log. Only a member that completes a quorum needs to wait for it.
-    let answering = peers.iter().filter(|peer| peer.answer != Answer::Silent).count();
+    let answering = peers.len() - missing.len();
     let completes_quorum = 2 * (answering + 1) > peers.len() + 1;
     let may_object = |peer: &Peer| matches!(peer.answer, Answer::Silent | Answer::Accepts(1..));
     if completes_quorum && !evidence.is_grace_over && peers.iter().any(may_object) {

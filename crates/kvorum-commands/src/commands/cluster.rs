@@ -15,7 +15,7 @@ use crate::{ClientArgs, Output, TIMEOUT, block_on};
 /// A permission to found ends after five seconds, so no attempt to renew it may take longer.
 const FOUND_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Bootstrap or resize a cluster with automatic membership
+/// Bootstrap a cluster, or resize one with automatic membership
 #[derive(Args)]
 pub struct ClusterArgs {
     #[command(subcommand)]
@@ -137,7 +137,13 @@ async fn permit(
 /// Whether the cluster had no write before `instant`. Waiting clients may have written since.
 async fn was_empty_at(client: &Client, instant: Instant) -> Result<bool, Error> {
     const FIRST_WRITE: i64 = 2;
-    let ask = async |moment| client.inspect().moment(MomentRequest { moment }).await;
+    let ask = async |moment| {
+        client
+            .inspect()
+            .serializable(true)
+            .moment(MomentRequest { moment })
+            .await
+    };
     let first = match ask(None).await {
         Ok(newest) if newest.revision < FIRST_WRITE => return Ok(true),
         Ok(_) => ask(Some(Moment::Revision(FIRST_WRITE))).await,

@@ -3,6 +3,9 @@
 use super::OnDisk;
 use crate::discovery::Standing;
 
+/// Versions below this feature level begin as an initial member without an answer from any peer.
+const AWAITS_ALL_LEVEL: u32 = 11;
+
 /// How the options want a member without data to get some.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Wish {
@@ -46,6 +49,8 @@ pub struct Peer {
     pub name: String,
     pub answer: Answer,
     pub has_leader: bool,
+    /// The feature level in the handshake of a peer that [accepts](Answer::Accepts) this member, or else 0.
+    pub feature_level: u32,
     pub invitation: Option<Invitation>,
     /// Why there is no invitation, for the operator.
     pub refusal: String,
@@ -63,13 +68,22 @@ impl Peer {
         self.has_leader && matches!(self.answer, Answer::Accepts(_))
     }
 
+    /// Whether it runs as an initial member of a cluster whose bootstrap is decided. It has then seen an election, or an answer
+    /// from all members, or an operator's permission.
+    pub fn has_begun(&self) -> bool {
+        match self.answer {
+            Answer::Accepts(0) => self.feature_level >= AWAITS_ALL_LEVEL,
+            answer => matches!(answer, Answer::Accepts(_)),
+        }
+    }
+
     pub fn knows_member(&self) -> bool {
         matches!(self.answer, Answer::Knows | Answer::Removed)
     }
 
-    /// Whether this answer counts until the peer gives another one. A reboot of the only survivor must not start an empty cluster.
-    pub fn outlasts_silence(&self) -> bool {
-        self.knows_member() || self.answer == Answer::HasData
+    /// Whether it has data that a member which has never run cannot share.
+    pub fn has_other_data(&self) -> bool {
+        self.knows_member() || matches!(self.answer, Answer::HasData | Answer::OtherCluster)
     }
 }
 
@@ -146,6 +160,8 @@ pub struct Evidence {
     pub has_store_elsewhere: bool,
 
     pub on_disk: OnDisk,
+    /// Whether a restore has made the directory, as a cluster of one.
+    pub is_restored_alone: bool,
     pub has_set_aside: bool,
     /// Why a member with `--discover` would not bootstrap even with a permission, or not rejoin after damage to its log.
     pub objection: Option<String>,
@@ -160,8 +176,25 @@ pub struct Evidence {
     pub calling: Calling,
     /// What `--standby-of` leads to, once the member has asked.
     pub source: Option<Primary>,
+    /// Whether `kvorum cluster bootstrap` runs at this member.
+    pub is_permitted: bool,
     /// Whether `kvorum cluster bootstrap --force` runs.
     pub is_forced: bool,
     /// Whether peers that were started together with this member have had time to answer.
     pub is_grace_over: bool,
+}
+
+impl Evidence {
+    /// Whether the member is a restored cluster of one that has never served, and may wait. Its first election gives it a UUID.
+    pub fn begins_restored_alone(&self) -> bool {
+        self.may_wait && self.is_restored_alone && self.on_disk == OnDisk::Member(0)
+    }
+
+    /// Whether the answer of `peer` counts until it gives another one. A reboot of that peer must not start a second cluster.
+    pub fn outlasts_silence(&self, peer: &Peer) -> bool {
+        match peer.answer {
+            Answer::OtherCluster => self.begins_restored_alone(),
+            _ => peer.has_other_data(),
+        }
+    }
 }

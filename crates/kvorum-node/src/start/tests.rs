@@ -199,7 +199,10 @@ fn empty_member_neither_bootstraps_against_evidence_nor_joins_uninvited() {
                     && peers
                         .iter()
                         .all(|peer| is_harmless(peer) || peer.answer == Answer::SetAside);
-                evidence.successor.is_none() && (is_clear || is_new_standby || is_late || evidence.is_forced)
+                let is_decided = peers.iter().all(|peer| peer.answer != Answer::Silent)
+                    || peers.iter().any(|peer| peer.answer == Answer::Accepts(OWN));
+                let is_new = (is_clear || is_new_standby) && is_decided;
+                evidence.successor.is_none() && (is_new || is_late || evidence.is_forced)
             }
             Step::Take(Origin::Announced(invitation)) => {
                 let is_invited = invitation.is_for_own_address && peers.iter().any(|peer| peer.has_leader);
@@ -218,10 +221,87 @@ fn empty_member_neither_bootstraps_against_evidence_nor_joins_uninvited() {
 }
 
 #[test]
-fn only_the_member_that_completes_a_quorum_waits_for_a_silent_peer() {
+fn bootstrap_needs_all_members_or_a_permission_or_a_member_that_has_begun() {
+    let step = |other: Peer, change: fn(&mut Evidence)| {
+        let silent = Peer {
+            name: "c".to_owned(),
+            ..Peer::default()
+        };
+        let mut evidence = Evidence {
+            peers: Some(vec![other, silent]),
+            ..empty(Wish::Found)
+        };
+        change(&mut evidence);
+        choose(&evidence)
+    };
+    let running = |feature_level| Peer {
+        feature_level,
+        ..peer(Answer::Accepts(0))
+    };
+    let begin = Step::Take(Origin::Initial);
+    let wait = Step::Wait(Obstacle::Missing(vec!["c".to_owned()]));
+
+    assert_eq!(step(peer(Answer::Empty), |_| {}), wait);
+    assert_eq!(
+        step(peer(Answer::Empty), |own| own.on_disk = OnDisk::Unused),
+        wait
+    );
+    assert_eq!(step(peer(Answer::Empty), |own| own.is_permitted = true), begin);
+    assert_eq!(step(peer(Answer::Empty), |own| own.may_wait = false), begin);
+    assert_eq!(step(running(11), |_| {}), begin);
+    assert_eq!(step(running(10), |_| {}), wait, "0.7.0 begins without any answer");
+
+    let survivor = peer(Answer::Knows);
+    assert_eq!(
+        step(survivor.clone(), |own| own.is_permitted = true),
+        Step::Wait(Obstacle::Peer(survivor))
+    );
+}
+
+#[test]
+fn restored_cluster_of_one_waits_beside_other_data_until_it_has_served() {
+    let restored = Evidence {
+        on_disk: OnDisk::Member(0),
+        is_restored_alone: true,
+        is_permitted: true,
+        is_forced: true,
+        ..empty(Wish::Found)
+    };
+    for peer in all_peers() {
+        let step = |change: fn(&mut Evidence)| {
+            let mut evidence = restored.clone();
+            evidence.peers = Some(vec![peer.clone()]);
+            change(&mut evidence);
+            choose(&evidence)
+        };
+        let is_harmless = matches!(
+            peer.answer,
+            Answer::Silent | Answer::Empty | Answer::SetAside | Answer::Accepts(_)
+        );
+        let expected = match is_harmless {
+            true => Step::Take(Origin::Own),
+            false => Step::Wait(Obstacle::Apart(vec![peer.name.clone()])),
+        };
+        assert_eq!(step(|_| {}), expected, "{peer:?}");
+        assert_eq!(restored.outlasts_silence(&peer), !is_harmless, "{peer:?}");
+
+        let exceptions: [fn(&mut Evidence); 3] = [
+            |own| own.on_disk = OnDisk::Member(OWN),
+            |own| own.is_restored_alone = false,
+            |own| own.may_wait = false,
+        ];
+        for exception in exceptions {
+            assert!(matches!(step(exception), Step::Take(_)), "{peer:?}");
+        }
+    }
+}
+
+#[test]
+fn only_the_permitted_member_that_completes_a_quorum_waits_for_a_silent_peer() {
     let step = |answers: [Answer; 2], is_grace_over| {
         choose(&Evidence {
             peers: Some(answers.map(peer).into()),
+            is_permitted: true,
             is_grace_over,
             ..empty(Wish::Found)
         })

@@ -64,14 +64,14 @@ pub(super) struct Waiting<'a, 'c> {
     evidence: Evidence,
     /// The last questions of a member without `--discover`.
     inquiry: Option<Inquiry>,
-    /// The answers that [outlast silence](Peer::outlasts_silence).
+    /// The answers that [outlast silence](Evidence::outlasts_silence).
     witnesses: Vec<Peer>,
     /// The last answer of the backup location, and when it came.
     backup: Option<(Backup, Instant)>,
     owner_request: Option<OwnerRequest>,
     /// The ID that a new data directory gets.
     incarnation: u128,
-    /// Since when only silent peers keep the member from bootstrapping.
+    /// The start, or the last time that the member said why it waits. The [`GRACE`] counts from then.
     grace_since: Instant,
 }
 
@@ -238,6 +238,8 @@ impl<'a, 'c> Waiting<'a, 'c> {
             OnDisk::Member(1..) | OnDisk::Barred(_) | OnDisk::Damaged(_)
         );
         evidence.has_set_aside = volume.contents().is_some_and(|contents| contents.has_set_aside);
+        evidence.is_restored_alone = volume.is_restored_alone();
+        evidence.is_permitted = lobby.standing().is_permitted;
         evidence.is_forced = lobby.is_forced();
         evidence.peers = None;
         evidence.standings = None;
@@ -369,11 +371,14 @@ impl<'a, 'c> Waiting<'a, 'c> {
     }
 
     fn wait_out(&mut self, obstacle: &Obstacle, volume: &Volume) -> Result<Round, StartError> {
+        // Members that are started together miss each other at first. Their clients queue meanwhile, and get no error.
+        let is_early = !self.context.lobby.is_open() && !self.evidence.is_grace_over;
         match obstacle {
             Obstacle::NotExpected if !self.evidence.may_wait => {
                 return Err(StartError::Refused(advice::refusals(&self.evidence)));
             }
-            Obstacle::Grace => return self.context.pause(GRACE_PAUSE).map(|()| Round::Repeat),
+            Obstacle::Grace => return self.wait_briefly(),
+            Obstacle::Missing(_) if is_early => return self.wait_briefly(),
             Obstacle::Discovery(obstacle) => {
                 if matches!(obstacle, OtherCluster(_)) {
                     volume.note_other(true)?;
@@ -393,6 +398,11 @@ impl<'a, 'c> Waiting<'a, 'c> {
             _ if self.evidence.may_wait => self.wait(&why, volume),
             _ => Err(StartError::Other(why)),
         }
+    }
+
+    /// Pauses during the [`GRACE`], and tells nobody.
+    fn wait_briefly(&self) -> Result<Round, StartError> {
+        self.context.pause(GRACE_PAUSE).map(|()| Round::Repeat)
     }
 
     /// Tells everybody `why` the member waits, and pauses.

@@ -61,8 +61,8 @@ pub(crate) fn initial_members(options: &MemberOptions, identity: &Identity) -> B
         .collect()
 }
 
-/// Warns if the options list several initial members, but the directory is that of a cluster of one. After `kvorum restore`
-/// on each machine, the members would otherwise be separate clusters without a sign.
+/// Warns if the options list several initial members, but the directory is that of a cluster of one. Such a member serves if it
+/// has served before, or if the others are silent or empty, so nothing else shows that it has no replicas.
 pub(crate) fn warn_if_apart(options: &MemberOptions, identity: &Identity, configuration: &Configuration) {
     let is_alone = identity.initial_members == [identity.member] && configuration.members().len() == 1;
     if is_alone && options.initial_cluster.len() > 1 {

@@ -183,6 +183,16 @@ impl Member {
         .await
     }
 
+    /// Permits the bootstrap, as `kvorum cluster bootstrap` does, until this member runs. It may still lack a quorum then.
+    pub async fn permit_bootstrap(&self) {
+        let what = format!("{} bootstraps", self.name);
+        eventually(&what, PATIENCE, async || {
+            self.client().cluster_found().await.ok()?;
+            self.status().await
+        })
+        .await;
+    }
+
     /// Waits until its log contains `words`, and returns the log. A line can appear later than the related answer.
     pub async fn wait_for_log(&self, words: &str) -> String {
         let what = format!("{} logs `{words}`", self.name);

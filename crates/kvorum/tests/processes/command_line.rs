@@ -115,6 +115,7 @@ async fn a_new_cluster_says_that_it_waits_for_its_members() {
         .settings
         .push(format!("--initial-cluster=a={},b={}", member.peer, absent.peer));
     member.start();
+    member.permit_bootstrap().await;
     let log = member.wait_for_log("this new cluster waits").await;
     assert!(!log.contains("restore"), "{log}");
     member.wait_for_status().await;
@@ -140,7 +141,11 @@ async fn a_new_cluster_does_not_advise_a_restore_before_its_first_election() {
         .settings
         .push(format!("--initial-cluster=a={},b={}", member.peer, absent.peer));
     member.start();
-    member.wait_for_log("listening").await;
+    // With this election timeout, the running member delays the status for which the permission would wait.
+    tokio::select! {
+        () = member.permit_bootstrap() => {}
+        _ = member.wait_for_log("listening") => {}
+    }
     let table = eventually("it answers", PATIENCE, async || {
         let ran = try_run(&["status", "--endpoints", &member.client]).await;
         ran.stdout.contains("no leader").then_some(ran.stdout)

@@ -319,6 +319,7 @@ async fn initial_member_that_never_started_can_be_moved() {
     for member in &mut members[..2] {
         member.start_as(member.command(&["--initial-cluster", &initial]));
     }
+    members[0].permit_bootstrap().await;
     for member in &mut members[..2] {
         member.wait_for_status().await;
     }

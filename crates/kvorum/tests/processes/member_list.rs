@@ -122,6 +122,7 @@ async fn late_initial_member_with_another_token_waits() {
     for member in &mut cluster.members[..2] {
         member.start_as(member.command(&[&list]));
     }
+    cluster.members[0].permit_bootstrap().await;
     let id = listed_id(&cluster).await;
 
     let late = &mut cluster.members[2];

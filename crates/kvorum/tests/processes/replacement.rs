@@ -91,6 +91,7 @@ async fn a_founder_that_never_said_its_name_is_replaced_by_it() {
     }
     members[0].start();
     members[1].start();
+    members[0].permit_bootstrap().await;
     let mut cluster = Cluster::of(members, dir, turn);
     cluster.leader().await;
     let endpoints = cluster.endpoints(0)[..2].join(",");

@@ -22,7 +22,15 @@ async fn a_saved_snapshot_becomes_a_new_cluster() {
 
     let mut member = Member::new("anew", place.path(), &[]);
     let dir = member.data_dir.to_str().unwrap().to_owned();
-    let restore = ["restore", file_arg, "--data-dir", &dir, "--name", "anew"];
+    let restore = [
+        "restore",
+        file_arg,
+        "--data-dir",
+        &dir,
+        "--name",
+        "anew",
+        "--keep-revisions",
+    ];
 
     // A damaged file leaves nothing behind.
     let whole = std::fs::read(&file).unwrap();
@@ -101,7 +109,7 @@ async fn a_directory_that_never_received_its_state_is_no_source() {
         member.peer
     ));
     member.start();
-    member.wait_for_log("listening").await;
+    member.permit_bootstrap().await;
     member.kill().await;
     let source = member.data_dir.to_str().unwrap();
     let target = format!("{source}-anew");

@@ -64,6 +64,7 @@ async fn a_web_server_at_the_address_of_a_member_ends_nobody() {
         member.settings.extend(list);
         member.start();
     }
+    members[0].permit_bootstrap().await;
     let mut cluster = Cluster::of(members, dir, turn);
     cluster.leader().await;
     // Both call there again and again.

@@ -62,9 +62,9 @@ async fn emptied_majority_waits_until_the_survivor_is_wiped_too() {
         lose_disk(member).await;
     }
 
-    // The first one finds no evidence, and runs until the survivor answers.
+    // The first one finds no evidence, and with a permission runs until the survivor answers.
     cluster.members[1].start();
-    cluster.members[1].wait_for_status().await;
+    cluster.members[1].permit_bootstrap().await;
     cluster.members[0].start();
     cluster.members[1]
         .wait_for_log("restarting: this member is empty")

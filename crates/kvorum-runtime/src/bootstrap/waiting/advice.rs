@@ -40,6 +40,19 @@ pub(super) fn advice(
             options.backup.to
         ),
         Obstacle::Grace => ASKING.to_owned(),
+        Obstacle::Missing(names) => format!(
+            "this member is empty, and has no answer from {names}, which may have the data of a cluster; start {names}, or if \
+             a cluster existed and its data is lost, run `kvorum recover`; only for a new, empty cluster without {names}, run \
+             `kvorum cluster bootstrap`",
+            names = names.join(", ")
+        ),
+        Obstacle::Apart(names) => format!(
+            "this member was restored as a cluster of one, but --initial-cluster also lists {names}, with the data of another \
+             cluster, so clients would see separate stores; choose the member whose data you keep, stop the others and move \
+             their data aside, restart the chosen one if it waits, and add the others with `kvorum member add`; to serve \
+             apart, remove {names} from --initial-cluster",
+            names = names.join(", ")
+        ),
         Obstacle::NotExpected => StartError::Refused(refusals(evidence)).to_string(),
         Obstacle::NotAdmitted(caller, why) => format!(
             "this member lost its data, and the cluster of {} does not admit it: {why}; it joins after `kvorum member replace {}`",

@@ -126,7 +126,7 @@ impl Inquiry {
             if let Some(hello) = &self.as_member {
                 let left = patience.saturating_sub(began.elapsed());
                 let answer = tokio::time::timeout(left, self.answer(&peer.name, address, hello)).await;
-                peer.answer = answer.unwrap_or(Answer::Silent);
+                (peer.answer, peer.feature_level) = answer.unwrap_or((Answer::Silent, 0));
             }
             let is_refused = peer.knows_member() || peer.answer == Answer::OtherCluster;
             if is_refused || matches!(peer.answer, Answer::Accepts(_)) {
@@ -147,8 +147,8 @@ impl Inquiry {
         peer
     }
 
-    /// A running peer answers the handshake, and a starting one the survey.
-    async fn answer(&self, name: &str, address: &str, hello: &Hello) -> Answer {
+    /// A running peer answers the handshake, and a starting one the survey. Also returns [`Peer::feature_level`].
+    async fn answer(&self, name: &str, address: &str, hello: &Hello) -> (Answer, u32) {
         let request = SurveyRequest {
             member_id: 0,
             is_forced: self.is_forced,
@@ -158,10 +158,10 @@ impl Inquiry {
             standing_of(&self.calls, name, address, request)
         );
         let refusal = match greeted {
-            Ok(answer) => return Answer::Accepts(answer.cluster_uuid),
+            Ok(answer) => return (Answer::Accepts(answer.cluster_uuid), answer.feature_level),
             Err(refusal) => refusal,
         };
-        match (
+        let answer = match (
             Ground::against(hello.member, &refusal),
             parse_refusal(&refusal, address, hello.member),
         ) {
@@ -169,7 +169,8 @@ impl Inquiry {
             (Ground::LostData(_) | Ground::OtherHistory, _) => Answer::Knows,
             (_, Some((_, Verdict::OtherCluster(_)))) => Answer::OtherCluster,
             _ => surveyed.as_ref().map_or(Answer::Silent, of_starting_peer),
-        }
+        };
+        (answer, 0)
     }
 
     async fn invitation(&self, address: &str) -> Result<Invitation, Status> {

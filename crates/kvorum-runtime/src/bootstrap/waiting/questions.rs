@@ -93,7 +93,7 @@ impl Waiting<'_, '_> {
         let inquiry = Inquiry::new(options, &self.context.calls, identity.as_ref(), caller);
         let inquiry = self.inquiry.insert(inquiry);
         inquiry.is_forced = self.evidence.is_forced && self.context.lobby.is_forced_here();
-        if matches!(self.evidence.on_disk, OnDisk::Member(_)) {
+        if matches!(self.evidence.on_disk, OnDisk::Member(_)) && !self.evidence.begins_restored_alone() {
             return self.context.unless_stopped(inquiry.ask_briefly());
         }
 
@@ -105,7 +105,7 @@ impl Waiting<'_, '_> {
         }
         self.witnesses = peers
             .iter()
-            .filter(|peer| peer.outlasts_silence())
+            .filter(|peer| self.evidence.outlasts_silence(peer))
             .cloned()
             .collect();
         Ok(peers)

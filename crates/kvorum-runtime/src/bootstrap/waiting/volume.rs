@@ -119,6 +119,13 @@ impl Volume {
         files.worth(&plan, || self.is_unused(identity))
     }
 
+    /// Whether a restore has made the directory, as a cluster of one.
+    pub(super) fn is_restored_alone(&self) -> bool {
+        self.identity
+            .as_ref()
+            .is_some_and(|identity| identity.is_restored() && identity.initial_members.len() == 1)
+    }
+
     /// Why the member must not run with its data, and what to do.
     pub(super) fn bar(&self) -> Option<String> {
         if self.has_lost_fence() {
