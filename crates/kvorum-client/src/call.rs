@@ -143,6 +143,14 @@ impl Call {
         }
     }
 
+    /// Whether the request sets a password. A client needs no credentials of its own for that while authentication is off.
+    fn sets_password(&self) -> bool {
+        matches!(
+            self.path,
+            "/etcdserverpb.Auth/UserAdd" | "/etcdserverpb.Auth/UserChangePassword"
+        )
+    }
+
     /// Makes a read local, for methods whose request has no field for that.
     pub(crate) fn local(self, is_local: bool) -> Self {
         Call { is_local, ..self }
@@ -719,6 +727,9 @@ impl<'a> Attempts<'a> {
             None => silence_max,
         };
 
+        if call.sets_password() {
+            self.client.inner.endpoints.protect_credentials();
+        }
         let channel = match self.timeouts > 0 && call.message_bytes > UPLOAD_BYTES {
             true => endpoint.upload_channel(step_time()).await,
             false => endpoint.channel(step_time()).await,

@@ -41,9 +41,11 @@ impl Client {
                 Ok(Reply::Answer(..)) => return Ok(self),
                 Ok(Reply::Refusal(status)) => {
                     let error = rejected(&status);
-                    // etcd shows its status only to root. Other users are connected all the same.
+                    // etcd shows its status only to root. Other users are connected all the same. A demand for TLS has that
+                    // code too, but comes from the transport.
+                    let is_answer = std::error::Error::source(&status).is_none();
                     return match error.kind() {
-                        ErrorKind::PermissionDenied => Ok(self),
+                        ErrorKind::PermissionDenied if is_answer => Ok(self),
                         _ => Err(error),
                     };
                 }

@@ -261,6 +261,13 @@ impl Endpoints {
         })
     }
 
+    /// See [`Dialer::protect_credentials`]. What is sent to a Unix socket stays on this machine.
+    pub(crate) fn protect_credentials(&self) {
+        for dialer in self.all.iter().filter_map(|servers| servers[0].dialer.as_ref()) {
+            dialer.protect_credentials();
+        }
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.all.len()
     }

@@ -303,6 +303,9 @@ impl Client {
 
     fn build(options: Options, tls: &TlsOptions, token: Option<Token>) -> Result<Self, Error> {
         let endpoints = Endpoints::parse(&options.endpoints, tls)?;
+        if options.credentials.is_some() || token.is_some() {
+            endpoints.protect_credentials();
+        }
         Ok(Client {
             inner: Arc::new(Inner {
                 routing: Routing::new(&endpoints.names()),

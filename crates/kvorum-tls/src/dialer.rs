@@ -3,6 +3,7 @@
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 
@@ -14,6 +15,7 @@ use tower_service::Service;
 use crate::client::ClientTls;
 use crate::connector::{Opening, Socket, secure};
 use crate::dns::{self, Resolved};
+use crate::greeting::AwaitsGreeting;
 use crate::tcp;
 
 /// Opens gRPC connections to one host and port.
@@ -22,6 +24,7 @@ pub struct Dialer {
     host: String,
     port: u16,
     tls: Option<ClientTls>,
+    has_credentials: Arc<AtomicBool>,
     /// The result of the last lookup. Addresses keep their order, even if DNS rotates them.
     addresses: Mutex<Vec<SocketAddr>>,
 }
@@ -33,8 +36,15 @@ impl Dialer {
             host: host.to_owned(),
             port,
             tls,
+            has_credentials: Arc::default(),
             addresses: Mutex::default(),
         })
+    }
+
+    /// From now on, no plaintext connection sends a request before its server has accepted plaintext. That costs a new
+    /// connection one round trip. Call it before a request with credentials is made.
+    pub fn protect_credentials(&self) {
+        self.has_credentials.store(true, Ordering::Release);
     }
 
     /// The number of the host's addresses at the last successful lookup; 0 before the first.
@@ -76,7 +86,10 @@ impl Dialer {
         let stream = tcp::connect_resolved(resolved, self.port).await?;
         match &self.tls {
             Some(tls) => Ok(Box::new(secure(stream, tls.config(), self.host.clone()).await?)),
-            None => Ok(Box::new(stream)),
+            None => Ok(Box::new(AwaitsGreeting::new(
+                stream,
+                self.has_credentials.clone(),
+            ))),
         }
     }
 }

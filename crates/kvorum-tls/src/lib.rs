@@ -19,6 +19,7 @@ mod files;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;
+mod greeting;
 pub mod keys;
 mod made;
 mod peers;

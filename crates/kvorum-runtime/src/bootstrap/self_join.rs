@@ -18,9 +18,11 @@ use kvorum_node::peers::Hello;
 use kvorum_node::start::{Caller, Invitation};
 use kvorum_options::join_token::{JoinToken, NoJoinToken};
 use kvorum_options::{Address, MemberOptions};
+use kvorum_proto::grpc_health::v1::HealthCheckRequest;
+use kvorum_proto::grpc_health::v1::health_client::HealthClient;
 use kvorum_proto::kvorum::v1::kvorum_client::KvorumClient;
 use kvorum_proto::kvorum::v1::{JoinRequest, JoinResponse, PeerJoinRequest};
-use tonic::transport::Endpoint;
+use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Response, Status};
 
 use super::join_failures::JoinFailures;
@@ -237,10 +239,9 @@ impl Joiner<'_> {
         let channel = self.calls.open_for_clients(&endpoint, &through.to_string()).await;
         let channel =
             channel.map_err(|why| Status::unavailable(format!("{through} cannot be reached: {why}")))?;
-        let mut client = KvorumClient::new(channel);
         let answer = match &self.token {
-            None => client.join(request).await,
-            Some(_) => client.join_with_token(request).await,
+            None => KvorumClient::new(channel).join(request).await,
+            Some(_) => join_with_token(channel, request).await,
         };
         let with_advice = |status: Status| match status.code() {
             _ if speaks_tls(&status) => Status::invalid_argument(format!(
@@ -252,6 +253,16 @@ impl Joiner<'_> {
             _ => status,
         };
         answer.map(Response::into_inner).map_err(with_advice)
+    }
+}
+
+/// Sends the token only after a first response, so that it does not travel in plaintext to a port that requires TLS.
+async fn join_with_token(channel: Channel, request: JoinRequest) -> Result<Response<JoinResponse>, Status> {
+    let mut health = HealthClient::new(channel.clone());
+    match health.check(HealthCheckRequest::default()).await {
+        // Only the transport's errors have a source.
+        Err(status) if std::error::Error::source(&status).is_some() => Err(status),
+        _ => KvorumClient::new(channel).join_with_token(request).await,
     }
 }
 
