@@ -140,7 +140,8 @@ def test_kvorum_ui_lends_its_user_on_loopback_and_elsewhere_only_with_the_flag(b
 
     public = [*ui, "--cors", "https://kv.example"]
     with served(*public) as url:
-        blank.open(url, "#/keys")
+        # Without the secret.
+        blank.open(urllib.parse.urldefrag(url).url, "#/keys")
         blank.element(".login")
         assert "alice" not in blank.text("body")
         asking = "return fetch(arguments[0], { headers: { 'Kvorum-Certificate-User': 'true' } }).then(a => a.status)"

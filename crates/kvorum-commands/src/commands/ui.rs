@@ -81,7 +81,8 @@ pub(crate) async fn execute(args: UiArgs) -> Result<(), Failure> {
             "--endpoints is empty; give the client address of a member, HOST:PORT",
         ));
     }
-    let lending = match (secure > 0 && tls.cert_file.is_some(), args.lend_certificate) {
+    let has_certificate = secure > 0 && tls.cert_file.is_some();
+    let lending = match (has_certificate, args.lend_certificate) {
         (false, true) => {
             return Err(Failure::usage(
                 "--lend-certificate needs a client certificate; give --cert, --key and endpoints with TLS",
@@ -102,7 +103,7 @@ pub(crate) async fn execute(args: UiArgs) -> Result<(), Failure> {
     let cannot_start =
         |error: std::io::Error| Failure::error(format!("cannot start: {}", failure::os(&error)));
     let mut fragment = String::new();
-    if lending == Lending::ToLoopback {
+    if has_certificate && lending != Lending::ToAll {
         let secret = UrlSecret::generate().map_err(cannot_start)?;
         fragment = secret.fragment();
         ui = ui.with_secret(secret);

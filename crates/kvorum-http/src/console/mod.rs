@@ -113,16 +113,18 @@ pub(crate) fn answer<B>(handle: &ReplicaHandle, request: &Request<B>, path: &str
     })
 }
 
-/// The members, this member's own URL for a page behind a balancer, and the user of the caller's certificate.
+/// The members, this member's own URL for a page behind a balancer, whether it requires a login, and the user of the caller's
+/// certificate.
 fn own_config<B>(handle: &ReplicaHandle, request: &Request<B>) -> Response<Body> {
     let status = handle.status();
     let host = host_of(request).unwrap_or_default();
+    let auth = handle.state().auth();
     let mut config = serde_json::json!({
         "members": members(&status, &handle.identity().founders, host),
         "own_url": client_url(&status, status.id),
+        "requires_login": auth.is_enabled(),
     });
     // A certificate may only open the connection. Its holder then logs in with a password.
-    let auth = handle.state().auth();
     if let Some(user) =
         certificate::user_of(request).filter(|user| auth.is_enabled() && auth.user(user).is_ok())
     {

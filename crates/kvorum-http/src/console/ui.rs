@@ -28,7 +28,7 @@ use tokio::task::JoinSet;
 use tonic::Code;
 use tonic::body::Body;
 
-use self::callers::Callers;
+use self::callers::{Admitted, Callers, NO_SECRET};
 pub use self::callers::{Lending, PublicOrigin};
 use self::calls::{Calls, Config};
 use self::paths::Effect;
@@ -58,6 +58,9 @@ const HEADERS: [&str; 10] = [
     "kvorum-include-leased",
     "kvorum-session",
 ];
+
+/// The headers that carry a token.
+const TOKEN_HEADERS: [&str; 3] = ["authorization", "token", "grpc-metadata-token"];
 
 /// The server of `kvorum ui`. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -139,7 +142,7 @@ impl Ui {
         self
     }
 
-    /// Serves only the console's static files to callers without this secret.
+    /// Serves only the console's static files to callers without this secret, unless they [log in](Lending::Never).
     #[must_use]
     pub fn with_secret(mut self, secret: UrlSecret) -> Self {
         Arc::make_mut(&mut self.callers).secret = Some(secret);
@@ -198,10 +201,13 @@ impl Ui {
         if let Some(file) = path.strip_prefix('/').filter(|_| is_get).and_then(file) {
             return file;
         }
-        if let Err(why) = self.callers.check(request.headers()) {
-            discard_body(request).await;
-            return not_applied(plain(403, why));
-        }
+        let admitted = match self.callers.check(request.headers()) {
+            Ok(admitted) => admitted,
+            Err(why) => {
+                discard_body(request).await;
+                return not_applied(plain(403, why));
+            }
+        };
         let may_borrow = self.callers.may_borrow(request.headers());
         if let Some(rest) = path.strip_prefix(VIA) {
             let (address, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
@@ -210,7 +216,14 @@ impl Ui {
                 return refusal;
             }
             let headers = forwarded_headers(request.headers(), may_borrow);
-            return self.shared.forward(address, path, headers, request).await;
+            return self
+                .shared
+                .forward(address, path, headers, admitted, request)
+                .await;
+        }
+        if admitted == Admitted::WhileLoginIsRequired && self.shared.is_open_to_all().await {
+            discard_body(request).await;
+            return not_applied(plain(403, NO_SECRET));
         }
         if let Some((controls, path)) = self.demo.as_ref().zip(path.strip_prefix(demo::PREFIX)) {
             return controls.answer(path, request).await;
@@ -279,6 +292,16 @@ impl Shared {
         Config::default()
     }
 
+    /// Whether the first endpoint that responds requires no login.
+    async fn is_open_to_all(&self) -> bool {
+        for endpoint in &self.endpoints {
+            if let Ok(requires_login) = self.calls.requires_login(endpoint).await {
+                return !requires_login;
+            }
+        }
+        false
+    }
+
     /// The members to show. These are the endpoints, plus the `listed` members of the cluster if `discover` is set.
     async fn members(&self, listed: Vec<Shown>) -> Vec<Shown> {
         let mut members = if self.discover { listed } else { Vec::new() };
@@ -325,6 +348,7 @@ impl Shared {
         address: &str,
         path: &str,
         headers: HeaderMap,
+        admitted: Admitted,
         request: Request<Incoming>,
     ) -> Response<Body> {
         let (parts, body) = request.into_parts();
@@ -337,6 +361,12 @@ impl Shared {
             call = call.header(name, value);
         }
         let called = async {
+            // This comes after the body, which a caller could hold back until authentication is disabled.
+            match self.may_forward(address, path, &headers, admitted).await {
+                Ok(true) => {}
+                Ok(false) => return not_applied(plain(403, NO_SECRET)),
+                Err(why) => return not_applied(unreachable_member(&why)),
+            }
             let connection = match self.calls.connect(address).await {
                 Ok(connection) => connection,
                 // The console can safely repeat a write on another member.
@@ -347,6 +377,20 @@ impl Shared {
         };
         let called = tokio::time::timeout(CALL_TIMEOUT, called).await;
         called.unwrap_or_else(|_| unreachable_member("the member did not answer in time"))
+    }
+
+    /// Asks the member what a request depends on. Nothing is cached, because authentication and TLS can change at any time.
+    async fn may_forward(
+        &self,
+        address: &str,
+        path: &str,
+        headers: &HeaderMap,
+        admitted: Admitted,
+    ) -> Result<bool, String> {
+        if path.starts_with("/v3/auth/") || TOKEN_HEADERS.iter().any(|name| headers.contains_key(*name)) {
+            self.calls.check_for_credentials(address).await?;
+        }
+        Ok(admitted == Admitted::Always || self.calls.requires_login(address).await?)
     }
 }
 

@@ -8,6 +8,9 @@ use http::{HeaderMap, Uri};
 use super::UrlSecret;
 use crate::hosts::{host_name, is_from_other_site, is_of_this_machine};
 
+pub(super) const NO_SECRET: &str =
+    "the secret is missing or out of date; open the whole URL that `kvorum ui` printed\n";
+
 /// The origin under which a proxy offers the console, as browsers write it: `https://kv.example`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PublicOrigin(String);
@@ -49,13 +52,21 @@ impl PublicOrigin {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Lending {
-    /// Everybody logs in with a password.
+    /// Everybody logs in with a password. That replaces the [secret](super::Ui::with_secret), while the cluster requires it.
     #[default]
     Never,
     /// Callers with the [secret](super::Ui::with_secret). The server must listen only on loopback, because it has no TLS.
     ToLoopback,
     /// Everybody who may use the server.
     ToAll,
+}
+
+/// How long a caller may use the server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Admitted {
+    Always,
+    /// Only while the members require a login. Otherwise the certificate alone would grant all access.
+    WhileLoginIsRequired,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -66,16 +77,14 @@ pub(super) struct Callers {
 }
 
 impl Callers {
-    /// Rejects requests from other websites, and those without the secret if the server has one.
-    pub(super) fn check(&self, headers: &HeaderMap) -> Result<(), &'static str> {
+    /// Rejects requests from other websites, and those that certainly need the secret and lack it.
+    pub(super) fn check(&self, headers: &HeaderMap) -> Result<Admitted, &'static str> {
         self.check_origin(headers)?;
-        // Withholding only the user is not enough: in a cluster without users, the certificate alone grants all access.
-        if self.secret.is_some() && !self.has_secret(headers) {
-            return Err(
-                "the secret is missing or out of date; open the whole URL that `kvorum ui` printed\n",
-            );
+        match self.lending {
+            _ if self.secret.is_none() || self.has_secret(headers) => Ok(Admitted::Always),
+            Lending::Never => Ok(Admitted::WhileLoginIsRequired),
+            Lending::ToLoopback | Lending::ToAll => Err(NO_SECRET),
         }
-        Ok(())
     }
 
     fn has_secret(&self, headers: &HeaderMap) -> bool {

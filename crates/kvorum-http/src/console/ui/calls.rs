@@ -42,6 +42,7 @@ pub(super) struct Config {
     pub(super) members: Vec<Shown>,
     /// The user that the client certificate of these calls names.
     pub(super) certificate_user: Option<String>,
+    requires_login: Option<bool>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -64,22 +65,43 @@ impl Calls {
         self.get(endpoint, &format!("{PATH}{CONFIG}")).await
     }
 
+    /// Whether authentication is enabled at this member. It needs no leader to say so.
+    pub(super) async fn requires_login(&self, endpoint: &str) -> Result<bool, String> {
+        match self.config(endpoint).await?.requires_login {
+            Some(requires_login) => Ok(requires_login),
+            // A member of 0.7.0 shows it only by refusing a request, which gets a line in its audit log.
+            None => Ok(self.fetch(endpoint, "/status").await?.0 == StatusCode::UNAUTHORIZED),
+        }
+    }
+
+    /// Fails if credentials would travel in plaintext to a port that requires TLS.
+    pub(super) async fn check_for_credentials(&self, endpoint: &str) -> Result<(), String> {
+        // Members, etcd and nginx all refuse plaintext with this status.
+        if self.tls.is_none() && self.fetch(endpoint, "/version").await?.0 == StatusCode::BAD_REQUEST {
+            return Err("the member speaks TLS; start `kvorum ui` with --cacert".to_owned());
+        }
+        Ok(())
+    }
+
     async fn get<T: DeserializeOwned>(&self, address: &str, path: &str) -> Result<T, String> {
+        match self.fetch(address, path).await? {
+            (StatusCode::OK, body) => serde_json::from_slice(&body).map_err(|error| error.to_string()),
+            (status, _) => Err(format!("the member answered {status}")),
+        }
+    }
+
+    async fn fetch(&self, address: &str, path: &str) -> Result<(StatusCode, Bytes), String> {
         let asked = async {
             let connection = self.connect(address).await?;
             let response = connection
                 .exchange(address, path, Request::builder(), Bytes::new())
                 .await?;
-            if response.status() != StatusCode::OK {
-                return Err(format!("the member answered {}", response.status()));
-            }
+            let status = response.status();
             let body = Limited::new(response.into_body(), LIST_BYTES_MAX).collect().await;
-            Ok(body.map_err(|error| error.to_string())?.to_bytes())
+            Ok((status, body.map_err(|error| error.to_string())?.to_bytes()))
         };
         let asked = tokio::time::timeout(LIST_TIMEOUT, asked).await;
-        let body = asked
-            .map_err(|_| dns::unanswered(address).unwrap_or_else(|| "no answer in time".to_owned()))??;
-        serde_json::from_slice(&body).map_err(|error| error.to_string())
+        asked.map_err(|_| dns::unanswered(address).unwrap_or_else(|| "no answer in time".to_owned()))?
     }
 
     pub(super) async fn connect(&self, address: &str) -> Result<Connection, String> {
