@@ -1,8 +1,10 @@
 //! `auth apply`: makes the users and roles of a file exist as they stand there, and turns authentication on.
 //!
-//! Only differences are written, because each change makes the JSON Web Tokens of all users too old.
+//! Only differences are written, because each change makes the JSON Web Tokens of all users too old. All grants come before the
+//! first revocation, because a watch ends as soon as its user lacks the permission.
 
 mod file;
+mod grants;
 mod lockout;
 mod prune;
 
@@ -11,7 +13,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use kvorum_cli::failure::Failure;
-use kvorum_client::proto::auth::{Permission, UserAddOptions};
+use kvorum_client::proto::auth::UserAddOptions;
 use kvorum_client::proto::{EtcdError, etcd};
 use kvorum_client::{Client, Credentials, Error, ErrorKind};
 use serde_json::json;
@@ -165,6 +167,7 @@ impl Applying<'_> {
             return Err(refusal(LOCKED_OUT.to_owned()));
         }
 
+        let mut revocations = Vec::new();
         for (name, permissions) in &accounts.roles {
             let present = if roles.contains(name) {
                 let request = etcd::AuthRoleGetRequest { role: name.clone() };
@@ -175,18 +178,34 @@ impl Applying<'_> {
                 self.changes.push(format!("added the role {name}"));
                 Vec::new()
             };
-            self.permissions(&admin, name, present, permissions).await?;
+            revocations.extend(
+                self.grant_permissions(&admin, name, &present, permissions)
+                    .await?,
+            );
         }
-
-        // The caller comes last, because a new password ends its login.
-        let (own, others): (Vec<_>, Vec<_>) =
-            accounts.users.iter().partition(|(name, _)| **name == self.caller);
-        for (name, user) in others {
-            self.user(&admin, name, user, users.contains(name), is_on).await?;
+        for (name, user) in &accounts.users {
+            let present = if users.contains(name) {
+                roles_of(&admin, name).await?
+            } else {
+                self.add(&admin, name, user).await?;
+                Vec::new()
+            };
+            revocations.extend(self.grant_roles(&admin, name, &present, &user.roles).await?);
+        }
+        for revocation in revocations {
+            self.revoke(&admin, revocation).await?;
         }
         self.prune(&admin, accounts, &users, &roles).await?;
-        for (name, user) in own {
-            self.user(&admin, name, user, users.contains(name), is_on).await?;
+
+        // The caller comes last, because a new password ends its login.
+        let mut existing: Vec<_> = accounts
+            .users
+            .iter()
+            .filter(|(name, _)| users.contains(name))
+            .collect();
+        existing.sort_by_key(|(name, _)| **name == self.caller);
+        for (name, user) in existing {
+            self.password(&admin, name, user, is_on).await?;
         }
 
         if !is_on {
@@ -232,54 +251,6 @@ impl Applying<'_> {
         Ok(stays && has_root(&roles_of(admin, &certified).await?))
     }
 
-    async fn user(
-        &mut self,
-        admin: &Client,
-        name: &str,
-        user: &User,
-        exists: bool,
-        is_on: bool,
-    ) -> Result<(), Error> {
-        if !exists {
-            self.add(admin, name, user).await?;
-            return self.roles(admin, name, &[], &user.roles).await;
-        }
-        let present = roles_of(admin, name).await?;
-        self.roles(admin, name, &present, &user.roles).await?;
-        self.password(admin, name, user, is_on).await
-    }
-
-    async fn permissions(
-        &mut self,
-        admin: &Client,
-        role: &str,
-        present: Vec<Permission>,
-        wanted: &[Permission],
-    ) -> Result<(), Error> {
-        let mut is_changed = false;
-        // A grant replaces the access to the same keys.
-        for permission in wanted.iter().filter(|wanted| !present.contains(wanted)) {
-            let (name, perm) = (role.to_owned(), Some(permission.clone()));
-            let request = etcd::AuthRoleGrantPermissionRequest { name, perm };
-            self.write(admin.role_grant_permission(request)).await?;
-            is_changed = true;
-        }
-        for Permission { key, range_end, .. } in present {
-            if !wanted
-                .iter()
-                .any(|wanted| wanted.key == key && wanted.range_end == range_end)
-            {
-                let role = role.to_owned();
-                let request = etcd::AuthRoleRevokePermissionRequest { role, key, range_end };
-                self.write(admin.role_revoke_permission(request)).await?;
-                is_changed = true;
-            }
-        }
-        self.changes
-            .extend(is_changed.then(|| format!("set the permissions of the role {role}")));
-        Ok(())
-    }
-
     async fn add(&mut self, admin: &Client, name: &str, user: &User) -> Result<(), Error> {
         let no_password = user.password.is_none();
         let request = etcd::AuthUserAddRequest {
@@ -291,36 +262,6 @@ impl Applying<'_> {
         self.write(admin.user_add(request)).await?;
         self.changes.push(format!("added the user {name}"));
         note_dropped_line_end(name, user);
-        Ok(())
-    }
-
-    async fn roles(
-        &mut self,
-        admin: &Client,
-        name: &str,
-        present: &[String],
-        wanted: &[String],
-    ) -> Result<(), Error> {
-        for role in wanted.iter().filter(|role| !present.contains(role)) {
-            let request = etcd::AuthUserGrantRoleRequest {
-                user: name.to_owned(),
-                role: role.clone(),
-            };
-            self.write(admin.user_grant_role(request)).await?;
-            self.changes.push(format!("granted the role {role} to {name}"));
-        }
-        for role in present.iter().filter(|role| !wanted.contains(role)) {
-            if let Some(reason) = lockout::reason_to_keep_grant(name == self.caller, role, wanted) {
-                self.keep(&format!("the role {role} of {name}"), reason);
-                continue;
-            }
-            let request = etcd::AuthUserRevokeRoleRequest {
-                name: name.to_owned(),
-                role: role.clone(),
-            };
-            self.write(admin.user_revoke_role(request)).await?;
-            self.changes.push(format!("revoked the role {role} from {name}"));
-        }
         Ok(())
     }
 
