@@ -25,7 +25,7 @@ use serde_json::Value;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
-use super::NOT_UTF8;
+use super::{NOT_UTF8, fields};
 use crate::answers::{http_status, read_status, write_status};
 use crate::bodies::{Failed, decode_key, whole_body};
 use crate::precondition::{self, Precondition};
@@ -164,6 +164,8 @@ async fn create_request(core: &Core, request: Request<Incoming>) -> Result<(Cont
     if key.is_empty() {
         return Err(failure(400, "empty key"));
     }
+    check_other_fields(&body)?;
+    fields::check_query(&parts.uri)?;
     if key.len() > core.options.surfaces.key_bytes_max {
         return Err(failure(400, KEY_TOO_LONG));
     }
@@ -176,6 +178,14 @@ async fn create_request(core: &Core, request: Request<Incoming>) -> Result<(Cont
         ..PutRequest::default()
     };
     Ok((context, put))
+}
+
+/// Checks the fields beside `key` and `value`, in a body that is known to be a JSON object.
+fn check_other_fields(body: &[u8]) -> Result<(), Failure> {
+    let mut object: serde_json::Map<String, Value> = serde_json::from_slice(body).unwrap_or_default();
+    let has_value = object.keys().any(|name| name.eq_ignore_ascii_case("value"));
+    object.retain(|name, _| !name.eq_ignore_ascii_case("key") && !name.eq_ignore_ascii_case("value"));
+    fields::check_put(has_value, &object).map_err(|why| failure(400, why))
 }
 
 /// Builds a transaction that runs `put` only if its key does not exist and the store has fewer than `keys_max` keys.

@@ -2,6 +2,7 @@
 //! use the same code as etcd's API.
 
 pub(crate) mod dist_kv;
+mod fields;
 pub(crate) mod raft_kv;
 pub(crate) mod raft_kv_store;
 

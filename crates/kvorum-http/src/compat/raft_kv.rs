@@ -5,8 +5,6 @@
 //! REST. A timeout is reported as `DeadlineExceeded`, and a missing leader as `Unavailable`. "raft-kv" refused writes
 //! on followers, but kvorum forwards them to the leader.
 
-use std::collections::BTreeMap;
-
 use http::{HeaderMap, Request as HttpRequest, Response as HttpResponse, StatusCode};
 use hyper::body::Incoming;
 use kvorum_api::audit::Subject;
@@ -18,13 +16,12 @@ use kvorum_model::{Command, DeleteRangeRequest, KeyRange, PutRequest, RangeReque
 use kvorum_proto::kv_pb::{self as pb, kv_service_server::KvService};
 use kvorum_proto::raft_pb::{InfoRequest, InfoResponse, raft_service_server::RaftService};
 use kvorum_proto::{Outcome, refused, status_of};
-use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::{Map, Value, json};
 use tonic::body::Body;
 use tonic::{Request, Response, Status};
 
-use super::{NOT_UTF8, check_key};
+use super::{NOT_UTF8, check_key, fields};
 use crate::answers::{json_response, read_status, write_status};
 use crate::bodies::{Failed, decode_key, whole_body};
 use crate::precondition::Precondition;
@@ -169,16 +166,14 @@ pub(crate) async fn rest_get(core: &Core, request: &HttpRequest<Incoming>, key: 
     Ok(json_response(StatusCode::OK, &json!({ "value": value })))
 }
 
-/// The body of `POST /kv`. As in protobuf's JSON, a missing field means an empty string, and unknown fields are
-/// ignored. Exception: if `value` is missing, an unknown field is an error, because it is probably a misspelling of
-/// `value`.
+/// The body of `POST /kv`. As in protobuf's JSON, a missing field means an empty string.
 #[derive(Deserialize)]
 #[serde(expecting = "an object")]
 struct SetBody {
     key: Option<String>,
     value: Option<String>,
     #[serde(flatten)]
-    unknown: BTreeMap<String, IgnoredAny>,
+    unknown: Map<String, Value>,
 }
 
 impl SetBody {
@@ -188,12 +183,8 @@ impl SetBody {
             Status::invalid_argument(format!("the body is not JSON with `key` and `value`: {error}"))
         })?;
         let key = body.key.filter(|key| !key.is_empty()).ok_or_else(empty_key)?;
-        match (body.value, body.unknown.keys().next()) {
-            (None, Some(unknown)) => Err(Status::invalid_argument(format!(
-                "there is no `value` field, but an unknown field `{unknown}`; send {{\"key\":…,\"value\":…}}"
-            ))),
-            (value, _) => Ok((key, value.unwrap_or_default())),
-        }
+        fields::check_put(body.value.is_some(), &body.unknown).map_err(Status::invalid_argument)?;
+        Ok((key, body.value.unwrap_or_default()))
     }
 }
 
@@ -203,6 +194,7 @@ pub(crate) async fn rest_set(core: &Core, request: HttpRequest<Incoming>) -> Ans
     let parsed = async {
         let context = Context::of_http(&parts.headers, &parts.extensions, &core.handle)?;
         let body = whole_body(core, body, &context).await?;
+        fields::check_query(&parts.uri)?;
         Ok((context, SetBody::parse(&body)?))
     };
     let (context, (key, value)) = parsed

@@ -22,12 +22,12 @@ use kvorum_model::{
 use kvorum_proto::kv::{self as pb, kv_store_server::KvStore};
 use kvorum_proto::{OUTCOME, Outcome, refused, status_of};
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::{Map, Value, json};
 use tonic::body::Body;
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status};
 
-use super::check_key;
+use super::{check_key, fields};
 use crate::answers::{json_response, write_status};
 use crate::bodies::{Failed, body_within};
 
@@ -190,6 +190,8 @@ struct BatchOperation {
     key: String,
     #[serde(default)]
     value: Option<String>,
+    #[serde(flatten)]
+    unknown: Map<String, Value>,
 }
 
 impl BatchOperation {
@@ -200,6 +202,7 @@ impl BatchOperation {
         let key = Bytes::from(self.key);
         let op = match self.kind.as_str() {
             "put" | "PUT" => {
+                fields::check_put(self.value.is_some(), &self.unknown)?;
                 let value = BASE64.decode(self.value.unwrap_or_default());
                 RequestOp::Put(PutRequest {
                     key: key.clone(),
@@ -261,6 +264,7 @@ pub(crate) async fn rest_batch(
         let bytes_max = 2 * core.handle.limits().request_bytes_max + WIRE_OVERHEAD_BYTES;
         let body = body_within(core, bytes_max, body, &context).await?;
         crate::precondition::refuse_any(&parts.headers)?;
+        fields::check_query(&parts.uri)?;
         Ok((context, folded(&body)?))
     };
     let (context, (count, success)) = parsed
