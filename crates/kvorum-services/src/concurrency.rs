@@ -445,12 +445,15 @@ impl Queues {
         wait: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Status> {
         let answer = tokio::select! {
-            answer = wait => answer?,
+            answer = wait => answer,
             refusal = admission.revoked(&self.core) => return Err(step_failed(refusal)),
         };
-        // This member may have applied a change of the user during the last read barrier.
-        admission.check(&self.core).map_err(step_failed)?;
-        Ok(answer)
+        match answer {
+            Err(status) if status.code() != Code::PermissionDenied => Err(status),
+            // This member may have applied a change of the user during the last read barrier. Such a change also ends the
+            // call's watch, whose error says less.
+            answer => admission.check(&self.core).and(answer).map_err(step_failed),
+        }
     }
 }
 
@@ -493,7 +496,7 @@ impl Watching {
             }
             match std::future::poll_fn(|context| self.answers.poll(context)).await {
                 Some(outputs) => self.waiting = outputs.into_iter(),
-                None => return Err(Status::unavailable("etcdserver: server stopped")),
+                None => return Err(self.answers.failure()),
             }
         }
     }

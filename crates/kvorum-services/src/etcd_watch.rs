@@ -6,12 +6,13 @@
 //! stops copying. kvorum's client also asks for an end when the standby [stalls](REPORT_STALLS).
 //!
 //! Unlike in etcd, a half-closed stream without watchers ends too. The Java client leaves one behind for each closed watch.
+//! So does a stream whose watchers have all lost their permission.
 
 use std::pin::Pin;
 use std::task::{Context as TaskContext, Poll, ready};
 
 use futures_util::stream::BoxStream;
-use kvorum_model::{Error, KeyRange};
+use kvorum_model::KeyRange;
 use kvorum_mvcc::watch::{WatchOutput, WatchRequest};
 use kvorum_port::http::Phase;
 use kvorum_proto::etcdserverpb::watch_create_request::FilterType;
@@ -32,7 +33,7 @@ use kvorum_api::grpc::unary::Encoded;
 use kvorum_api::memory::budget::Held;
 use kvorum_api::metrics::WatchSend;
 use kvorum_api::replica::handle::ReadError;
-use kvorum_api::replica::watching::{StreamAnswers, StreamRequests};
+use kvorum_api::replica::watching::{StreamAnswers, StreamRequests, cancel_reason};
 use kvorum_api::rpc;
 
 /// The gRPC service `etcdserverpb.Watch`.
@@ -193,7 +194,7 @@ async fn forward(
             };
             match permitted {
                 Ok(passed) => requests.create(passed, request).await,
-                Err(error) => requests.refuse(reason(&error)).await,
+                Err(error) => requests.refuse(cancel_reason(&error)).await,
             }
         }
         Some(RequestUnion::CancelRequest(cancel)) => requests.cancel(cancel.watch_id).await,
@@ -202,16 +203,6 @@ async fn forward(
         None => {}
     }
     Ok(())
-}
-
-/// Formats an error as Go's gRPC does. etcd's clients expect this format in the field `cancel_reason`.
-fn reason(error: &Error) -> String {
-    let status = kvorum_proto::status_of(error);
-    format!(
-        "rpc error: code = {:?} desc = {}",
-        status.code(),
-        status.message()
-    )
 }
 
 /// The responses of one stream.
@@ -294,7 +285,7 @@ impl WatchStream {
                 Poll::Ready(None) => {
                     self.ended = None;
                     let is_cut_short = !self.answers.is_complete();
-                    return Poll::Ready(is_cut_short.then(|| Err(ReadError::Stopped.into())));
+                    return Poll::Ready(is_cut_short.then(|| Err(self.answers.failure())));
                 }
                 Poll::Pending => return Poll::Pending,
             }

@@ -122,6 +122,8 @@ async fn pull(core: &Core, request: Request<SiteBytes>) -> Result<impl Stream<It
     }
     core.barrier(&context).await?;
     let feed = feed(core)?;
+    // The caller may have lost its role during the wait, before the newest changes of this feed.
+    require_right(core, &context, false).await?;
     let page = core
         .reads
         .on_thread(move || feed.answer(&wish, feature_level).map(|page| page.encode()));
@@ -137,6 +139,8 @@ async fn snapshot(core: &Core, request: Request<SiteBytes>) -> Result<ReceiverSt
     let state = &**core.handle.state();
     let held = crate::snapshot::held_for_client(state, "a snapshot for a standby");
     let feed = feed_of(held.as_deref().unwrap_or(state))?;
+    // The barrier may have brought a change of the caller's roles.
+    require_right(core, &context, false).await?;
     let (sender, receiver) = mpsc::channel(PIECES_AHEAD);
     tokio::task::spawn_blocking(move || {
         // A send fails if the standby has disconnected.

@@ -113,6 +113,7 @@ impl Tokens {
                 }
                 AuthChange::UserTokensEnd(user) => self.lock().remove_user(&user),
                 AuthChange::AllTokensEnd => self.clear(),
+                AuthChange::PermissionsAfter(_) => {}
             }
         }
     }

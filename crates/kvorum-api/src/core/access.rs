@@ -24,6 +24,8 @@ pub mod list;
 pub mod reads;
 pub mod status;
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use kvorum_model::{
     Access, AuthCommand, Caller, Command, CommandLimits, Error, KeyRange, RangeRequest, RangeResponse,
@@ -395,7 +397,7 @@ impl Core {
         self.may_read(context, range).await.map(|_| ())
     }
 
-    /// Checks whether the caller may watch a range.
+    /// Checks whether the caller may watch a range. The watch hub checks again whenever permissions change.
     ///
     /// # Errors
     /// The credentials are missing, invalid or outdated, or the user has no read permission for the range.
@@ -406,16 +408,21 @@ impl Core {
             range.key = Bytes::from_static(&[0]);
         }
         let check = |auth: &AuthState, caller: Option<&Caller>| auth.check(caller, &range, Access::Read);
-        let passed = self.permit(context, Subject::Range(&range), check).await;
-        passed.map(|Passed(caller)| MayWatch {
-            user: caller.map(|caller| caller.user),
+        let checked = Arc::downgrade(&self.handle.state().auth());
+        let Passed(caller) = self.permit(context, Subject::Range(&range), check).await?;
+        Ok(MayWatch {
+            caller: caller.or_else(|| caller_once_enabled(context)),
+            checked,
         })
     }
 
     /// Grants [`MayWatch`] without a permission check if the start revision is negative. This is safe, because the
     /// watch hub refuses every such watch. As in etcd, the client then gets `Compacted`, not a permission error.
     pub fn refused_anyway(&self, request: &WatchRequest) -> Option<MayWatch> {
-        (request.start_revision < 0).then_some(MayWatch { user: None })
+        (request.start_revision < 0).then(|| MayWatch {
+            caller: None,
+            checked: Arc::downgrade(&self.handle.state().auth()),
+        })
     }
 }
 
@@ -554,6 +561,15 @@ impl Core {
         let Passed(caller) = self.check(context, AuthState::check_admin).await?;
         Ok(caller.unwrap_or_default())
     }
+}
+
+/// The user of a watch that begins while authentication is off, for when it is enabled. That user may not exist yet.
+fn caller_once_enabled(context: &Context) -> Option<Caller> {
+    let user = context.certified.as_deref().filter(|_| context.token.is_none())?;
+    Some(Caller {
+        user: user.to_owned(),
+        auth_revision: u64::MAX,
+    })
 }
 
 /// The caller to attach to a client's command while authentication is off.

@@ -8,6 +8,9 @@
 //! - Batches count in a [`Budget`] until they are sent. While it is overdrawn, large events wait, and streams whose
 //!   clients do not read are ended.
 //! - A stream whose client has closed its sending side ends when it has no watcher and all its answers have left.
+//! - A watcher ends when its user may no longer read its range ([`permissions`]).
+
+mod permissions;
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -16,13 +19,16 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use kvorum_metrics::Counter;
-use kvorum_model::{Event, Revision};
+use kvorum_model::{Caller, Error, Event, Revision};
 use kvorum_mvcc::watch::{
     CatchUpBudget, Hub, HubOptions, LargeRevision, Previous, StreamId, WatchOutput, WatchRequest,
 };
-use kvorum_mvcc::{ReadError, Reader, RevisionEvents, Store, StoreError};
+use kvorum_mvcc::{AuthChange, ReadError, Reader, RevisionEvents, Store, StoreError};
+use kvorum_proto::status_of;
 use tokio::sync::{Semaphore, mpsc};
+use tonic::Status;
 
+pub use self::permissions::{MayWatch, cancel_reason};
 use crate::activity::open_stream::OpenStream;
 use crate::activity::trace;
 use crate::limits::is_within_share;
@@ -64,19 +70,6 @@ pub(crate) fn watchers_max(events: &Budget) -> usize {
 /// Answers for one stream, their memory, and the large revisions among them.
 type Batch = (Vec<WatchOutput>, Vec<Held>, Vec<LargeRevision>);
 
-/// Proof that the caller may watch a range; required to create a watcher.
-#[derive(Debug)]
-pub struct MayWatch {
-    pub(crate) user: Option<String>,
-}
-
-#[cfg(test)]
-impl MayWatch {
-    pub(crate) fn in_a_test() -> Self {
-        MayWatch { user: None }
-    }
-}
-
 /// A message from a watch stream to the hub's thread.
 #[derive(Debug)]
 enum Request {
@@ -89,12 +82,10 @@ enum Request {
         client: Arc<str>,
         account: Arc<OpenStream>,
     },
-    /// The stream belongs to this user.
-    User(String),
     /// Asks for the slow streams. It belongs to no stream.
     SlowStreams(oneshot::Sender<Vec<SlowWatcher>>),
     AcceptLarge,
-    Create(WatchRequest),
+    Create(MayWatch, WatchRequest),
     /// The caller may not watch the range. Contains the error text.
     Refuse(String),
     Cancel(i64),
@@ -116,6 +107,8 @@ struct FlowControl {
     requests: Semaphore,
     /// Set before the hub closes a stream that has nothing more to send.
     is_complete: AtomicBool,
+    /// Set before the hub closes a stream whose watchers have all lost their permission.
+    is_denied: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -126,6 +119,8 @@ struct Queue {
     previous: Vec<Previous>,
     /// If set, revisions up to this one are missing from the queue, and the hub must read them from the store.
     reset_to: Option<Revision>,
+    /// If set, the permissions of all watchers must be checked before any later revision is published.
+    check_after: Option<Revision>,
     requests: Vec<(u64, Request)>,
     /// Whether to end all open streams.
     ends_streams: bool,
@@ -195,15 +190,29 @@ impl WatchHandle {
     /// Publishes new revisions to watchers. Pass each revision once and in order. Call this after reads can see the
     /// revisions, but before the writes are acknowledged.
     pub fn publish(&self, revisions: Vec<RevisionEvents>) {
-        self.publish_with_previous(revisions, None);
+        self.publish_batch(revisions, None, &[]);
     }
 
-    /// Like [`WatchHandle::publish`] for events that lack their previous records. The hub reads those with `previous`.
-    pub fn publish_with_previous(&self, revisions: Vec<RevisionEvents>, previous: Option<Previous>) {
-        let Some(last) = revisions.last().map(|last| last.revision) else {
+    /// Like [`WatchHandle::publish`] for all that a batch of entries has changed. Watchers that lose their permission by `auth`
+    /// end. If the events lack their previous records, the hub reads those with `previous`.
+    pub fn publish_batch(
+        &self,
+        revisions: Vec<RevisionEvents>,
+        previous: Option<Previous>,
+        auth: &[AuthChange],
+    ) {
+        let check_after = auth.iter().find_map(|change| match change {
+            AuthChange::PermissionsAfter(revision) => Some(*revision),
+            _ => None,
+        });
+        if revisions.is_empty() && check_after.is_none() {
             return;
-        };
+        }
         let mut queue = self.0.lock();
+        queue.check_after = queue.check_after.or(check_after);
+        let Some(last) = revisions.last().map(|last| last.revision) else {
+            return self.0.signal(queue);
+        };
         if !self.has_streams() {
             // Nobody waits for the events. Freeing them on the thread that made them is much cheaper.
             return queue.skip_to(last);
@@ -223,6 +232,7 @@ impl WatchHandle {
     /// Tells the hub that a snapshot at `revision` has replaced the state.
     pub fn reset(&self, revision: Revision) {
         let mut queue = self.0.lock();
+        queue.check_after.get_or_insert(revision);
         queue.skip_to(revision);
         self.0.signal(queue);
     }
@@ -284,6 +294,7 @@ impl WatchHandle {
             wants_ready: AtomicBool::new(false),
             requests: Semaphore::new(STREAM_REQUESTS_MAX),
             is_complete: AtomicBool::new(false),
+            is_denied: AtomicBool::new(false),
         };
         let flow_control = Arc::new(flow_control);
         self.0.request(
@@ -335,10 +346,7 @@ pub struct StreamRequests {
 impl StreamRequests {
     /// Creates a watcher.
     pub async fn create(&self, may_watch: MayWatch, request: WatchRequest) {
-        if let Some(user) = may_watch.user {
-            self.shared.request(self.id, Request::User(user));
-        }
-        self.send(Request::Create(request)).await;
+        self.send(Request::Create(may_watch, request)).await;
     }
 
     /// Rejects a request to create a watcher, and sends `reason` to the client.
@@ -402,6 +410,14 @@ impl StreamAnswers {
         self.flow_control.is_complete.load(Ordering::Acquire)
     }
 
+    /// The error of a stream that the hub has ended, unless it [is complete](Self::is_complete).
+    pub fn failure(&self) -> Status {
+        match self.flow_control.is_denied.load(Ordering::Acquire) {
+            true => status_of(&Error::PermissionDenied),
+            false => crate::errors::ReadError::Stopped.into(),
+        }
+    }
+
     /// The next answers; `None` after the hub has ended the stream.
     pub fn poll(
         &mut self,
@@ -439,7 +455,8 @@ struct Outlet {
     /// When the watchers with `progress_notify` get their next progress notification.
     notify_at: Option<Instant>,
     client: Arc<str>,
-    user: String,
+    /// The user of all watchers, if there is one.
+    caller: Option<Caller>,
     account: Arc<OpenStream>,
     is_half_closed: bool,
     /// Since when answers have waited for the client without a break, and the hub's revision then.
@@ -519,11 +536,15 @@ impl<S: Store> WatchDriver<S> {
             // `reset` may have moved the hub past some of the queued revisions. Skip those.
             let known = self.hub.revision();
             queue.revisions.retain(|revision| revision.revision > known);
-            match queue.revisions.last() {
-                // While no stream is open, recent events are not kept in memory. A later watcher reads them from the store.
-                Some(last) if self.outlets.is_empty() => self.hub.reset(last.revision),
-                _ => self.hub.publish_with_previous(&queue.revisions, &queue.previous),
+            let mut revisions = &queue.revisions[..];
+            if let Some(last) = queue.check_after.take() {
+                let earlier;
+                (earlier, revisions) =
+                    revisions.split_at(revisions.partition_point(|one| one.revision <= last));
+                self.publish(earlier, &queue.previous);
+                self.check_permissions(self.outlets.keys().copied().collect());
             }
+            self.publish(revisions, &queue.previous);
             queue.revisions.clear();
             queue.previous.clear();
             for (id, request) in std::mem::take(&mut queue.requests) {
@@ -559,6 +580,14 @@ impl<S: Store> WatchDriver<S> {
         }
     }
 
+    fn publish(&mut self, revisions: &[RevisionEvents], previous: &[Previous]) {
+        match revisions.last() {
+            // While no stream is open, recent events are not kept in memory. A later watcher reads them from the store.
+            Some(last) if self.outlets.is_empty() => self.hub.reset(last.revision),
+            _ => self.hub.publish_with_previous(revisions, previous),
+        }
+    }
+
     /// Moves the queued revisions and requests to `into`. Blocks while the queue is empty, at most until the next
     /// progress notification is due. Does not block if `goes_on` is true, which means that the hub still has work.
     fn receive(&self, into: &mut Queue, goes_on: bool) {
@@ -567,6 +596,7 @@ impl<S: Store> WatchDriver<S> {
             queue.revisions.is_empty()
                 && queue.requests.is_empty()
                 && queue.reset_to.is_none()
+                && queue.check_after.is_none()
                 && !queue.ends_streams
                 && !queue.stopped
         };
@@ -623,7 +653,7 @@ impl<S: Store> WatchDriver<S> {
                     flow_control,
                     notify_at: None,
                     client,
-                    user: String::new(),
+                    caller: None,
                     account,
                     is_half_closed: false,
                     stuck: None,
@@ -638,12 +668,15 @@ impl<S: Store> WatchDriver<S> {
         let stream = outlet.stream;
         if matches!(
             request,
-            Request::Create(_) | Request::Refuse(_) | Request::Cancel(_) | Request::Progress
+            Request::Create(..) | Request::Refuse(_) | Request::Cancel(_) | Request::Progress
         ) {
             self.owing.push(id);
         }
         match request {
-            Request::Create(request) => self.create(id, request),
+            Request::Create(may_watch, request) => {
+                self.create(id, request);
+                self.note_permission(id, may_watch);
+            }
             Request::AcceptLarge => self.hub.leave_large_revisions(stream, LARGE_REVISION_BYTES),
             Request::Refuse(reason) => self.hub.refuse(stream, reason),
             Request::Cancel(watch_id) => self.hub.cancel(stream, watch_id),
@@ -655,10 +688,6 @@ impl<S: Store> WatchDriver<S> {
             }
             Request::Close => self.close(id),
             Request::HalfClose => outlet.is_half_closed = true,
-            Request::User(user) => {
-                outlet.account.set_user(&user);
-                outlet.user = user;
-            }
             Request::Open { .. } | Request::SlowStreams(_) => unreachable!("handled above"),
         }
         self.note_watchers(id);
@@ -738,7 +767,7 @@ impl<S: Store> WatchDriver<S> {
             Some(SlowWatcher {
                 member: String::new(),
                 client: outlet.client.to_string(),
-                user: outlet.user.clone(),
+                user: outlet.caller.clone().unwrap_or_default().user,
                 key: trace::cut(key),
                 revisions_behind: behind as u64,
             })

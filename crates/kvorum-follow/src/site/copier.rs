@@ -153,15 +153,18 @@ impl<O: Own, R: Remote> Copier<'_, O, R> {
             .last()
             .map_or(wish.revision, |event| event.kv.mod_revision);
         let has_changes = !changes.events.is_empty();
+        // Users and leases come only from a source whose history is known to be ours. Users come before the changes, because a
+        // deleted user must not read what was written after its deletion.
+        if let Some(accounts) = page.accounts
+            && self.own.feed().chain_after(&changes.events).map_err(unreadable)? == Some(chain)
+        {
+            self.own.apply(Step::Accounts(accounts)).await?;
+        }
         if has_changes {
             self.apply(SiteStep::Copy(changes)).await?;
         }
-        // Users and leases come only from a source whose history is known to be ours.
         if !has_changes && self.own.feed().chain().map_err(unreadable)? != Some(chain) {
             return Err(Failure::Lost(kvorum_mvcc::site::OTHER_HISTORY.to_owned()));
-        }
-        if let Some(accounts) = page.accounts {
-            self.own.apply(Step::Accounts(accounts)).await?;
         }
         let Some(rest) = page.rest else {
             return Ok(if revision < card.revision {

@@ -3,8 +3,8 @@
 //! Invariant: after each event with a revision, the client's copy equals the store at that revision. Whenever the stream cannot
 //! continue from the client's last event, it announces a reset and sends the present keys again.
 //!
-//! The stream ends if this member has no leader for three election timeouts, stops, or is no longer in the primary. A member that
-//! is frozen cannot end it, so heartbeats let the client notice the silence.
+//! The stream ends if this member has no leader for three election timeouts, stops, or is no longer in the primary, and if the
+//! user loses its permission. A member that is frozen cannot end it, so heartbeats let the client notice the silence.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -21,7 +21,7 @@ use kvorum_api::grpc::context::Context;
 use kvorum_api::grpc::streamed::leaderless;
 use kvorum_api::memory::budget::Held;
 use kvorum_api::replica::handle::ReadError;
-use kvorum_api::replica::watching::{StreamAnswers, StreamRequests};
+use kvorum_api::replica::watching::{MayWatch, StreamAnswers, StreamRequests};
 use kvorum_api::rpc;
 use kvorum_model::{Event, KeyRange, RangeRequest, Revision};
 use kvorum_mvcc::watch::{LargeRevision, WatchOutput, WatchRequest};
@@ -66,7 +66,7 @@ pub(super) async fn open(call: &Call<'_>) -> Answer {
     };
 
     let start = async {
-        admit(core, &context, &range).await?;
+        let may_watch = admit(core, &context, &range).await?;
         let (requests, answers) = core.watch.open_within(core.reads.memory().events());
         answers.accept_large();
         let (events, pieces) = Events::new();
@@ -74,6 +74,7 @@ pub(super) async fn open(call: &Call<'_>) -> Answer {
             core: core.clone(),
             context,
             range,
+            may_watch,
             requests,
             answers,
             events,
@@ -121,11 +122,11 @@ fn read_of(range: &KeyRange) -> RangeRequest {
 }
 
 /// Checks the permission, and waits until this member has all acknowledged writes, so that no copy goes back in time.
-async fn admit(core: &Core, context: &Context, range: &KeyRange) -> Result<(), Status> {
+async fn admit(core: &Core, context: &Context, range: &KeyRange) -> Result<MayWatch, Status> {
     core.handle.require_changes(true)?;
     prepare_read(core, context, &read_of(range)).await?;
     let permitted = core.may_watch(context, range).await;
-    permitted.map(drop).map_err(|error| status_of(&error))
+    permitted.map_err(|error| status_of(&error))
 }
 
 fn first_step(core: &Core, last_id: &str) -> Next {
@@ -167,6 +168,7 @@ struct Stream {
     core: Core,
     context: Context,
     range: KeyRange,
+    may_watch: MayWatch,
     requests: StreamRequests,
     answers: StreamAnswers,
     events: Events,
@@ -228,15 +230,12 @@ impl Stream {
 
     /// Sends the changes after `revision`. Returns if a compaction has removed the next ones.
     async fn send_changes(&mut self, mut revision: Revision) -> Result<(), Failure> {
-        let context = with_new_deadline(&self.core, &self.context);
-        let permitted = Box::pin(self.core.may_watch(&context, &self.range)).await;
         let request = WatchRequest {
             range: self.range.clone(),
             start_revision: revision + 1,
             ..WatchRequest::default()
         };
-        let permitted = permitted.map_err(|error| status_of(&error))?;
-        self.requests.create(permitted, request).await;
+        self.requests.create(self.may_watch.clone(), request).await;
 
         let mut heartbeats = interval_at(Instant::now() + HEARTBEAT_INTERVAL, HEARTBEAT_INTERVAL);
         heartbeats.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -251,7 +250,7 @@ impl Stream {
                     continue;
                 }
             };
-            for output in outputs.ok_or_else(|| Status::from(ReadError::Stopped))? {
+            for output in outputs.ok_or_else(|| self.answers.failure())? {
                 match output {
                     WatchOutput::Events { events, .. } if events.is_empty() => {
                         let large = self.answers.next_large().expect("it comes with its message");

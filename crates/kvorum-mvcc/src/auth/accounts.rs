@@ -42,6 +42,7 @@ impl AuthState {
                 no_password: account.password.is_none(),
                 grants: state.grants_of(&roles),
                 roles,
+                added_at: 0,
             };
             state.users.insert(account.name.clone(), Arc::new(user));
         }

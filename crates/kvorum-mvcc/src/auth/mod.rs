@@ -25,7 +25,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kvorum_model::{
     Access, AuthCommand, Caller, Command, CompareTarget, Error, KeyRange, Permission, PutRequest, ROOT_ROLE,
-    ROOT_USER, Reply, RequestOp, Secret, TxnRequest,
+    ROOT_USER, Reply, RequestOp, Revision, Secret, TxnRequest,
 };
 use kvorum_store::{StoreError, View};
 
@@ -40,7 +40,7 @@ const ROLE: u8 = b'r';
 
 type Write = (Bytes, Option<Bytes>);
 
-/// What an entry did to the tokens that members keep.
+/// What an entry did to the tokens and watchers that members keep.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AuthChange {
     /// Somebody logged in.
@@ -54,14 +54,29 @@ pub enum AuthChange {
     UserTokensEnd(String),
     /// Authentication was turned off.
     AllTokensEnd,
+    /// Permissions may have changed. No later revision may reach a watcher before its permission is checked again.
+    PermissionsAfter(Revision),
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, Eq)]
 struct User {
     password: Secret,
     no_password: bool,
     roles: BTreeSet<String>,
     grants: Grants,
+    /// The auth revision that added the user, which tells it from an earlier one of the same name. It is not stored, so it is 0 for
+    /// a user that was loaded or copied.
+    added_at: u64,
+}
+
+impl PartialEq for User {
+    /// Compares the replicated state, which `added_at` is no part of.
+    fn eq(&self, other: &User) -> bool {
+        self.password == other.password
+            && self.no_password == other.no_password
+            && self.roles == other.roles
+            && self.grants == other.grants
+    }
 }
 
 impl User {
@@ -171,6 +186,16 @@ impl AuthState {
             true => Ok(()),
             false => Err(Error::PermissionDenied),
         }
+    }
+
+    /// Whether a caller that was identified earlier may still read a range. Its credentials no longer matter, but a user that was
+    /// added since is somebody else.
+    pub fn may_still_read(&self, caller: Option<&Caller>, range: &KeyRange) -> bool {
+        let user = caller.and_then(|caller| {
+            let user = self.users.get(&caller.user)?;
+            (user.added_at <= caller.auth_revision).then_some(user)
+        });
+        !self.enabled || user.is_some_and(|user| user.is_root() || user.grants.allow(range, Access::Read))
     }
 
     /// The part of a scope that the caller may read. Fails if there is none.
@@ -463,6 +488,7 @@ impl AuthState {
         let user = User {
             password,
             no_password,
+            added_at: self.revision + 1,
             ..User::default()
         };
         writes.push(user_record(&name, &user));
@@ -692,7 +718,7 @@ fn read_user(record: &[u8]) -> Result<User, StoreError> {
         password,
         no_password,
         roles,
-        grants: Grants::default(),
+        ..User::default()
     })
 }
 

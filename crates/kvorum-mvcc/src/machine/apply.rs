@@ -16,6 +16,7 @@ use super::follow::changes_data;
 use super::output::{AwaitSpace, Output, maintain_unless_full};
 use super::unread::{Reads, Unread};
 use super::{Applied, ApplyEntry, ApplyOutcome, Fatal, Payload, SkipEntry, StateMachine};
+use crate::auth::AuthChange;
 use crate::features::{
     AUTHORS, JOIN_TOKENS_APPLIED, KEY_LIMIT_ONLY_RISES, READS_NOT_REPLICATED, REVISIONS_IN_PARTS,
     SESSIONS_BY_PROCESS, SESSIONS_MAKE_ROOM, TERMS_KNOWN, TERMS_MARKED, asked_level,
@@ -538,6 +539,7 @@ impl<V: View> Core<V> {
                 .map_err(ReadError::from),
             Command::Auth(command) => {
                 let (index, changes) = (self.state.index, &mut self.auth_changes);
+                changes.push(AuthChange::PermissionsAfter(self.state.revision));
                 Arc::make_mut(&mut self.auth)
                     .apply(command, index, &mut self.writes, changes)
                     .map_err(ReadError::from)

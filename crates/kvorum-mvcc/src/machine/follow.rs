@@ -16,6 +16,7 @@ use kvorum_store::{Store, StoreError, View};
 
 use super::core::Core;
 use super::output::Output;
+use crate::auth::AuthChange;
 use crate::author::Author;
 use crate::features::SITES;
 use crate::follow::{Contact, Following, Part, Phase, Proof, SiteStep, Step};
@@ -133,6 +134,8 @@ impl<V: View> Core<V> {
             }
             Step::Compact(revision) => return Ok(self.compact(revision) != Err(Error::FutureRevision)),
             Step::Accounts(accounts) => {
+                self.auth_changes
+                    .push(AuthChange::PermissionsAfter(self.state.revision));
                 self.auth = Arc::new(
                     self.auth
                         .replaced(&accounts, &mut self.writes, &mut self.auth_changes),

@@ -264,6 +264,7 @@ impl<S: Store> StateMachine<S> {
         let core = &mut self.core;
         core.leases.changes = lease_changes;
         core.auth_changes.push(AuthChange::AllTokensEnd);
+        core.auth_changes.push(AuthChange::PermissionsAfter(0));
         // Watchers read what lies between from the new history, or learn that it is compacted.
         core.events.push(RevisionEvents {
             revision: core.state.revision,

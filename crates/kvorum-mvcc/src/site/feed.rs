@@ -98,7 +98,11 @@ pub trait Feed: Send {
     /// This site's card; cheap.
     fn card(&self) -> Card;
     /// The hash of its chain, if it has one.
-    fn chain(&self) -> Result<Option<u64>, ReadError>;
+    fn chain(&self) -> Result<Option<u64>, ReadError> {
+        self.chain_after(&[])
+    }
+    /// The hash that its chain would have after these events.
+    fn chain_after(&self, events: &[Event]) -> Result<Option<u64>, ReadError>;
     /// ID and TTL of all leases, in order.
     fn ttls(&self) -> Result<Vec<(i64, i64)>, ReadError>;
     /// What this standby asks for.
@@ -140,8 +144,8 @@ impl<S: Store> Feed for ReadView<S> {
         card
     }
 
-    fn chain(&self) -> Result<Option<u64>, ReadError> {
-        Ok(Chain::load(&self.shared().0.view)?.map(|chain| chain.hash))
+    fn chain_after(&self, events: &[Event]) -> Result<Option<u64>, ReadError> {
+        Ok(Chain::load(&self.shared().0.view)?.map(|chain| chain.after(events)))
     }
 
     fn ttls(&self) -> Result<Vec<(i64, i64)>, ReadError> {

@@ -6,7 +6,7 @@
 //!
 //! A watcher is *synced* while it has been given all up to the hub's revision; then it is served as revisions are
 //! published. Where its stream has too much waiting, or it starts in the past, it is not: [`Hub::catch_up`] reads
-//! for it from the ring of recent events, else from history or the versions of its keys. Only a compaction cancels a watcher.
+//! for it from the ring of recent events, else from history or the versions of its keys. By itself, the hub cancels a watcher only after a compaction.
 //!
 //! No operation visits watchers or streams that it does not concern. Watchers at the same revision advance together
 //! (`lane`), an interval tree finds those of a key (`index`), and lagging watchers read in turns (`schedule`). A watcher
@@ -314,6 +314,16 @@ impl Hub {
             .map_or(0, |stream| stream.watchers.len())
     }
 
+    /// The IDs and ranges of a stream's watchers.
+    pub fn ranges_of(&self, stream: StreamId) -> impl Iterator<Item = (i64, &KeyRange)> {
+        let watchers = self
+            .streams
+            .get(&stream)
+            .into_iter()
+            .flat_map(|stream| &stream.watchers);
+        watchers.map(|(&watch_id, watcher)| (watch_id, &watcher.interest.range))
+    }
+
     /// Whether so much waits on the stream that its requests should not be read for now.
     pub fn is_full(&self, stream: StreamId) -> bool {
         self.streams
@@ -400,18 +410,22 @@ impl Hub {
 
     /// Ends a watcher at its client's wish; of an unknown one nothing is said.
     pub fn cancel(&mut self, id: StreamId, watch_id: i64) {
+        self.cancel_because(id, watch_id, "");
+    }
+
+    /// Ends a watcher after the messages that wait for it. `reason` is the full error text.
+    pub fn cancel_because(&mut self, id: StreamId, watch_id: i64, reason: impl Into<Cow<'static, str>>) {
         let revision = self.revision();
         if self.remove(WatcherId {
             stream: id,
             watch: watch_id,
         }) {
-            let (reason, compact_revision) = (Cow::Borrowed(""), 0);
             let output = WatchOutput::Canceled {
                 watch_id,
                 revision,
                 created: false,
-                reason,
-                compact_revision,
+                reason: reason.into(),
+                compact_revision: 0,
             };
             self.say(id, output);
             self.answer_progress(id);

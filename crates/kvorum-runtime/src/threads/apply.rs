@@ -244,14 +244,12 @@ impl Applier {
             self.metrics.note_applied(std::slice::from_ref(unread.outline()));
         }
         self.note_skipped(&done.replies)?;
-        self.port.note_auth(done.auth);
         // Publishes events before replying. Otherwise, a watch that a client creates after its write has returned could
         // wrongly receive the events of that write.
-        if !done.events.is_empty() {
-            let previous = || Previous::of(self.driver.machine().reader().view());
-            self.watch
-                .publish_with_previous(done.events, self.watch.wants_previous().then(previous));
-        }
+        let wants_previous = !done.events.is_empty() && self.watch.wants_previous();
+        let previous = wants_previous.then(|| Previous::of(self.driver.machine().reader().view()));
+        self.watch.publish_batch(done.events, previous, &done.auth);
+        self.port.note_auth(done.auth);
         self.port.complete(done.replies);
         self.port.complete_unread(unread);
         self.flushed_told = done.report.flushed;

@@ -3,8 +3,10 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use kvorum_api::grpc::context::Context;
 use kvorum_api::jwt::Jwt;
-use kvorum_model::{AuthCommand, Caller, Command, LogEntry, Origin};
+use kvorum_model::{AuthCommand, Caller, Command, KeyRange, LogEntry, Origin, PutRequest, Secret};
+use kvorum_mvcc::watch::{WatchOutput, WatchRequest};
 use kvorum_proto::Outcome;
 use kvorum_proto::authpb::permission::Type;
 use kvorum_proto::etcdserverpb::auth_client::AuthClient;
@@ -294,6 +296,117 @@ async fn watches_are_refused_one_by_one() {
         stream.create(own).await;
         assert_eq!(stream.next().await.cancel_reason, reason);
     }
+}
+
+/// Opens a stream of `user` with a watcher for each key.
+async fn watching(guarded: &Guarded, keys: &[&'static str]) -> Watching {
+    let token = guarded.token("user").unwrap();
+    let mut stream = Watching::open(&guarded.server, &[("token", token.to_str().unwrap())]).await;
+    for &key in keys {
+        let of_key =
+            |create: &mut pb::WatchCreateRequest| (create.key, create.range_end) = (key.into(), "".into());
+        stream.create(of_key).await;
+        assert!(!stream.next().await.canceled);
+    }
+    stream
+}
+
+/// Applies a put of `own/a`, the changes and another such put in one batch, as a member does that is behind.
+async fn change_between_puts(guarded: &Guarded, changes: Vec<AuthCommand>) {
+    let put_by_root = |value: &'static str| {
+        let mut entry = by_root(AuthCommand::Enable);
+        entry.caller.as_mut().unwrap().auth_revision = u64::MAX;
+        entry.content = Command::Put(PutRequest {
+            key: "own/a".into(),
+            value: value.into(),
+            ..PutRequest::default()
+        })
+        .into();
+        entry
+    };
+    let mut batch = vec![put_by_root("before")];
+    batch.extend(changes.into_iter().map(by_root));
+    batch.push(put_by_root("after"));
+    guarded.server.set(|behaviour| behaviour.ahead = [batch].into());
+    guarded.put("root", put("other")).await.unwrap();
+}
+
+fn values(answer: pb::WatchResponse) -> Vec<bytes::Bytes> {
+    let records = answer.events.into_iter().filter_map(|event| event.kv);
+    records.map(|kv| kv.value).collect()
+}
+
+#[tokio::test]
+async fn watcher_gets_the_events_before_the_loss_of_its_permission_and_none_after_it() {
+    let guarded = Guarded::start().await;
+    let grant = guarded.request("root", permission("own", Type::Read, "own/b", ""));
+    guarded.auth().await.role_grant_permission(grant).await.unwrap();
+    let mut stream = watching(&guarded, &["own/a", "own/b"]).await;
+    let revocation = AuthCommand::RoleRevokePermission {
+        name: "own".to_owned(),
+        range: KeyRange::prefix(b"own/"),
+    };
+    change_between_puts(&guarded, vec![revocation]).await;
+
+    assert_eq!(values(stream.next().await), ["before"]);
+    let end = stream.next().await;
+    assert!(end.canceled && end.watch_id == 0, "{end:?}");
+    let denied = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
+    assert_eq!(end.cancel_reason, denied);
+    guarded.put("root", put("own/b")).await.unwrap();
+    let answer = stream.next().await;
+    assert_eq!((answer.watch_id, answer.events.len()), (1, 1));
+}
+
+#[tokio::test]
+async fn watch_of_a_deleted_user_does_not_pass_to_a_new_user_of_that_name() {
+    let guarded = Guarded::start().await;
+    let mut stream = watching(&guarded, &["own/a"]).await;
+    let name = || "user".to_owned();
+    let changes = vec![
+        AuthCommand::UserDelete { name: name() },
+        AuthCommand::UserAdd {
+            name: name(),
+            password: Secret::default(),
+            no_password: true,
+        },
+        AuthCommand::UserGrantRole {
+            name: name(),
+            role: "own".to_owned(),
+        },
+    ];
+    change_between_puts(&guarded, changes).await;
+
+    assert_eq!(values(stream.next().await), ["before"]);
+    let denied = "etcdserver: permission denied";
+    check(stream.try_next().await, Code::PermissionDenied, denied);
+}
+
+/// The watcher has passed its check before the change, and would read the later put from history.
+#[tokio::test]
+async fn watcher_that_arrives_after_the_loss_of_its_permission_reads_no_history() {
+    let guarded = Guarded::start().await;
+    let core = &guarded.server.core;
+    let context = Context::of(&guarded.request("user", ()), &core.handle).unwrap();
+    let range = KeyRange::point("own/a");
+    let may_watch = core.may_watch(&context, &range).await.unwrap();
+    let name = "user".to_owned();
+    change_between_puts(&guarded, vec![AuthCommand::UserDelete { name }]).await;
+
+    let (requests, mut answers) = core.watch.open();
+    let request = WatchRequest {
+        range,
+        start_revision: 1,
+        ..WatchRequest::default()
+    };
+    requests.create(may_watch, request).await;
+    while let Some(outputs) = std::future::poll_fn(|context| answers.poll(context)).await {
+        assert!(
+            matches!(outputs[..], [WatchOutput::Created { .. }]),
+            "{outputs:?}"
+        );
+    }
+    assert_eq!(answers.failure().code(), Code::PermissionDenied);
 }
 
 /// Who may not write all keys of a lease may neither end nor renew it, nor give it another key.

@@ -625,7 +625,7 @@ fn apply(
         return;
     }
     let outcome = machine.apply(&entries).unwrap();
+    hub.publish_batch(outcome.events, None, &outcome.auth);
     port.note_auth(outcome.auth);
-    hub.publish(outcome.events);
     port.complete(outcome.replies);
 }

@@ -7,12 +7,14 @@
 use kvorum_client::proto::etcd::range_request::{SortOrder, SortTarget};
 use kvorum_client::proto::etcd::request_op::Request as Op;
 use kvorum_client::proto::etcd::{self, RequestOp, TxnRequest};
+use kvorum_client::{WatchItem, WatchOptions};
 use serde_json::{Value, json};
 use tonic::Code;
 
 use crate::call::{Answer, Request, Server};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, client};
 use crate::gateway::{b, call, post};
+use crate::program::run;
 use crate::reference::Reference;
 use crate::watches::Stream;
 
@@ -254,6 +256,24 @@ async fn intended_differences_are_still_there() {
     let address = &cluster.members[0].client;
     assert_eq!(versions_after_two_requests(address).await, ["2", "2"]);
     assert_eq!(versions_after_two_requests(&reference.client).await, ["1", "1"]);
+    // A watcher must not get values that its user may no longer read. This comes last, because it enables authentication.
+    assert!(!anonymous_watch_outlives_auth_enable(address).await);
+    assert!(anonymous_watch_outlives_auth_enable(&reference.client).await);
+}
+
+async fn anonymous_watch_outlives_auth_enable(address: &str) -> bool {
+    let mut watcher = client(&[address]).watch(WatchOptions::key("secret"));
+    assert!(matches!(watcher.next().await, Ok(WatchItem::Created { .. })));
+    for words in [
+        &["user", "add", "root:pw"][..],
+        &["role", "add", "root"],
+        &["user", "grant-role", "root", "root"],
+        &["auth", "enable"],
+        &["put", "secret", "new", "--user", "root:pw"],
+    ] {
+        run(&[&["etcdctl", "--endpoints", address], words].concat()).await;
+    }
+    matches!(watcher.next().await, Ok(WatchItem::Events(_)))
 }
 
 /// The versions of the keys of a lock and of an election, after two equal requests for each.

@@ -214,8 +214,10 @@ fn logins_reach_every_member_in_order() {
         ]
     );
     let user = "me".to_owned();
+    let mut of_tokens = outcome.auth.clone();
+    of_tokens.retain(|change| !matches!(change, AuthChange::PermissionsAfter(_)));
     assert_eq!(
-        outcome.auth,
+        of_tokens,
         [
             AuthChange::Token {
                 token,

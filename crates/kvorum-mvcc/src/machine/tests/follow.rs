@@ -229,8 +229,9 @@ fn accounts_are_replaced_and_old_tokens_end() {
         Step::Accounts(accounts(&[("a", "1"), ("b", "1"), ("c", "1")], "old")),
     );
     let ended = step(&mut machine, Step::Accounts(new.clone())).auth;
+    assert_eq!(ended[0], AuthChange::PermissionsAfter(machine.revision()));
     assert_eq!(
-        ended,
+        ended[1..],
         ["b", "c"].map(|name| AuthChange::UserTokensEnd(name.into()))
     );
     assert_eq!(reopened(&machine).reader().view().auth().accounts(), new);
