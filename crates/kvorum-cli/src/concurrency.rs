@@ -1,8 +1,10 @@
 //! What `lock` and `elect` share with those of etcdctl: the lease, the signals, and the command that runs under a lock.
 //!
-//! The lock or leadership is tied to a lease, which is renewed three times per TTL and revoked on exit. If this process
-//! is killed, the lease expires. If renewals fail for a whole TTL, or the key is deleted, the lock or leadership is lost
-//! and this process exits with an error. `lock` stops its [job](crate::job) first.
+//! The lock or leadership is tied to a lease, which is renewed in the background and revoked on exit. If this process is
+//! killed, the lease expires. If the key is deleted, this process exits with an error. It also does so if renewals fail,
+//! [early enough](Timing) for its caller to stop before the lease can end. `lock` stops its [job](crate::job) first.
+
+mod timing;
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
@@ -13,33 +15,36 @@ use kvorum_client::{Client, Error, ErrorKind};
 use tokio::signal::unix::{Signal as SignalStream, SignalKind, signal};
 use tokio::time::{Instant, sleep, timeout};
 
+pub use self::timing::{TTL_S_MAX, Timing};
 use crate::args::TIMEOUT;
 use crate::failure::{self, Failure};
-use crate::job::{self, Program, Rules, Supervisor};
+use crate::job::{self, LeaseLimit, Program, Supervisor};
 
 /// Pause between attempts to revoke a lease.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
+const NOT_RENEWED: &str = "its lease could not be renewed";
 
 /// The lease of a lock or an election.
 pub struct Lease {
     client: Client,
     /// The ID that the server gave the lease.
     pub id: i64,
-    ttl: Duration,
+    timing: Timing,
     renewed: kvorum_client::Lease,
 }
 
 impl Lease {
     /// Grants a lease that renews itself.
-    pub async fn grant(client: &Client, ttl_s: i64) -> Result<Lease, Error> {
+    pub async fn grant(client: &Client, timing: Timing) -> Result<Lease, Error> {
         // The holder of a lease may run for months as the first process of a container.
         job::reap_orphans();
-        let ttl = Duration::from_secs(ttl_s.unsigned_abs());
-        let renewed = client.lease(ttl).await?;
+        let renewed = client
+            .lease_renewed_every(timing.ttl, timing.renewal_interval())
+            .await?;
         Ok(Lease {
             client: client.clone(),
             id: renewed.id(),
-            ttl,
+            timing,
             renewed,
         })
     }
@@ -56,13 +61,37 @@ impl Lease {
         }
     }
 
+    /// Whether renewals have failed for so long that a holder must give up.
+    fn is_ending(&self) -> bool {
+        *self.renewed.deadline().borrow() <= Instant::now() + self.timing.notice
+    }
+
+    /// Waits for `acquisition`, and then until the lease has enough time left for a holder, which it may lack after an
+    /// outage. Call it within [`Self::during`].
+    pub async fn acquire<T>(&self, acquisition: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+        let acquired = acquisition.await?;
+        let mut renewals = self.renewed.deadline();
+        while self.is_ending() && renewals.changed().await.is_ok() {}
+        Ok(acquired)
+    }
+
+    /// Like [`Self::loss`], but returns early if renewals fail. It is for a holder without a job, whose caller must stop by
+    /// itself.
+    pub async fn notice_of_loss(&self, key: &[u8], revision: i64) -> String {
+        tokio::select! {
+            biased;
+            reason = self.loss(key, revision) => reason,
+            () = self.renewed.ending(self.timing.notice) => NOT_RENEWED.to_owned(),
+        }
+    }
+
     /// Waits until the lock or leadership is lost whose key existed at `revision`, and returns the reason.
     pub async fn loss(&self, key: &[u8], revision: i64) -> String {
         // `--timeout` may be too short for any read, and then the key would never be watched.
         let client = self.client.with_timeout(TIMEOUT);
         tokio::select! {
             biased;
-            () = self.renewed.lost() => "its lease could not be renewed".to_owned(),
+            () = self.renewed.lost() => NOT_RENEWED.to_owned(),
             deleted = client.key_deleted(key, revision) => match deleted {
                 Ok(()) => "its key was deleted".to_owned(),
                 Err(error) => format!("its key cannot be read: {error}"),
@@ -70,7 +99,8 @@ impl Lease {
         }
     }
 
-    /// Runs a job while the lock is held, and stops it when `loss` completes. After that, the lock may be released.
+    /// Runs a job while the lock is held, and stops it when `loss` completes, or before the lease can end. After that, the
+    /// lock may be released.
     pub async fn run_job(
         &self,
         program: Program,
@@ -78,10 +108,11 @@ impl Lease {
         loss: impl Future<Output = String>,
         mut interruption: Interruption,
     ) -> Result<ExitStatus, Failure> {
-        let mut supervisor = Supervisor::new(Rules {
-            stop_timeout,
-            lock_ttl: Some(self.ttl),
-        })?;
+        let limit = LeaseLimit {
+            deadline: self.renewed.deadline(),
+            notice: self.timing.notice,
+        };
+        let mut supervisor = Supervisor::new(stop_timeout, Some(limit))?;
         // The supervisor has missed a signal that arrived together with the lock.
         if timeout(Duration::from_millis(1), interruption.wait())
             .await
@@ -92,7 +123,8 @@ impl Lease {
 
         let job = supervisor.start(program).await?;
         let ended = supervisor.wait(job, loss).await?;
-        match ended.stopped_for {
+        let not_renewed = ended.is_lease_ending.then(|| NOT_RENEWED.to_owned());
+        match ended.stopped_for.or(not_renewed) {
             None => Ok(ended.status),
             Some(reason) => Err(Failure::error(format!(
                 "lock lost: {reason}; the command was stopped"
@@ -103,6 +135,10 @@ impl Lease {
     /// Revokes the lease, which releases the lock or the leadership. `result` is the command's outcome; its error takes
     /// precedence over a revocation error.
     pub async fn end(self, result: Result<(), Failure>) -> Result<(), Failure> {
+        // The cluster is out of reach, and the caller must learn of the loss before the lease expires.
+        if result.is_err() && self.is_ending() {
+            return result;
+        }
         // Other processes may be waiting for the lock, so retry the revocation for `TIMEOUT`, even if `--timeout` is
         // shorter. Exception: if the command failed because no server responded, try only once.
         let retry_for = match &result {

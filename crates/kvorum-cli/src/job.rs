@@ -8,10 +8,12 @@
 //!                   └─ orphans
 //! ```
 //!
-//! The [`keeper`] holds the job together, and stops it if kvorum is killed. If the keeper is killed, kvorum stops the job.
+//! The [`keeper`] holds the job together, and stops it if kvorum is killed, or before its lease can end. If the keeper is
+//! killed, kvorum stops the job.
 //! docs/adr/0028 says why a process group is not enough.
 
 pub mod keeper;
+mod lease;
 mod link;
 mod parent;
 mod processes;
@@ -28,6 +30,9 @@ use std::time::Duration;
 use rustix::process::Signal;
 use tokio::time::sleep;
 
+pub use self::lease::LeaseLimit;
+use self::lease::{Deadlines, renewal, sigterm_due};
+use self::link::Order;
 pub use self::parent::reap_orphans;
 use self::parent::{Event, Parent};
 use self::processes::Processes;
@@ -41,31 +46,19 @@ use crate::failure::{self, Failure};
 pub const STOP_TIMEOUT_HELP: &str = "Time that the processes of COMMAND get to shut down, before SIGKILL \
                                      [default: 10s, or no limit after a signal to kvorum]";
 
-const DEFAULT_STOP_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const DEFAULT_STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How a supervisor treats its jobs.
 #[derive(Clone, Copy, serde::Serialize, serde::Deserialize)]
-pub struct Rules {
+struct Rules {
     /// The value of `--stop-timeout`.
-    pub stop_timeout: Option<Duration>,
-    /// The TTL of the lease, if the job runs under a lock.
-    pub lock_ttl: Option<Duration>,
+    stop_timeout: Option<Duration>,
 }
 
 impl Rules {
-    fn is_under_lock(self) -> bool {
-        self.lock_ttl.is_some()
-    }
-
     /// The time between SIGTERM and SIGKILL, if the stop is kvorum's own decision.
     fn grace_period(self) -> Duration {
         self.stop_timeout.unwrap_or(DEFAULT_STOP_TIMEOUT)
-    }
-
-    /// How long the job may run while kvorum is dead or suspended. A lease is renewed three times per TTL, so it lasts
-    /// for two thirds of the TTL after any moment.
-    fn unattended_max(self) -> Option<Duration> {
-        self.lock_ttl.map(|ttl| ttl / 2)
     }
 }
 
@@ -75,6 +68,8 @@ pub struct Ended<T> {
     pub status: ExitStatus,
     /// The output of the future that stopped the job, if it did.
     pub stopped_for: Option<T>,
+    /// Whether the job was stopped because its lease was not renewed in time.
+    pub is_lease_ending: bool,
     /// Whether a signal has asked kvorum to exit.
     pub is_interrupted: bool,
 }
@@ -82,22 +77,29 @@ pub struct Ended<T> {
 /// Runs one job at a time, and forwards signals to it.
 pub struct Supervisor {
     rules: Rules,
+    lease: Option<LeaseLimit>,
     signals: Signals,
 }
 
 impl Supervisor {
-    /// From now on, signals no longer end this process.
-    pub fn new(rules: Rules) -> Result<Self, Failure> {
+    /// From now on, signals no longer end this process. `stop_timeout` is the value of `--stop-timeout`.
+    pub fn new(stop_timeout: Option<Duration>, lease: Option<LeaseLimit>) -> Result<Self, Failure> {
         let signals = Signals::listen()
             .map_err(|error| Failure::error(format!("cannot listen for signals: {}", failure::os(&error))))?;
-        Ok(Supervisor { rules, signals })
+        Ok(Supervisor {
+            rules: Rules { stop_timeout },
+            lease,
+            signals,
+        })
     }
 
     /// Starts a job. Pass it to [`Self::wait`] at once.
     pub async fn start(&mut self, program: Program) -> Result<Job, Failure> {
-        let (parent, processes) = Parent::start(program, self.rules).await?;
+        let deadlines = self.lease.as_mut().map(LeaseLimit::deadlines);
+        let (parent, processes) = Parent::start(program, self.rules, deadlines).await?;
         let mut job = Job {
             rules: self.rules,
+            deadlines,
             parent,
             processes,
             status: None,
@@ -105,6 +107,7 @@ impl Supervisor {
             interruption: None,
             shutdown: None,
             is_stopping: false,
+            is_lease_ending: false,
         };
         // The terminal could not deliver these signals to a job that did not exist yet.
         while let Some(received) = self.signals.try_next() {
@@ -124,11 +127,23 @@ impl Supervisor {
     ) -> Result<Ended<T>, Failure> {
         let mut stop = pin!(stop);
         let mut stopped_for = None;
+        let mut has_told_keeper = false;
         while !job.has_ended() {
+            if job.is_terminated() && !has_told_keeper {
+                job.parent.tell(Order::Terminated).await;
+                has_told_keeper = true;
+            }
             // A restart must not cut a shutdown short, but the loss of a lock must.
             let is_leaving = job.interruption.is_some() || job.shutdown.is_some();
-            let may_stop = stopped_for.is_none() && (!is_leaving || self.rules.is_under_lock());
-            let pause = job.shutdown.as_ref().map(Shutdown::poll_pause);
+            let may_stop = stopped_for.is_none() && (!is_leaving || job.is_under_lock());
+            let pause = job
+                .shutdown
+                .as_ref()
+                .filter(|_| !job.is_stopped_by_keeper())
+                .map(Shutdown::poll_pause);
+            let own_deadlines = job
+                .deadlines
+                .filter(|_| !job.parent.is_keeper() && !job.is_lease_ending);
             tokio::select! {
                 biased;
                 event = job.parent.next() => {
@@ -138,6 +153,11 @@ impl Supervisor {
                     }
                     job.handle(event);
                 }
+                deadlines = renewal(self.lease.as_mut()), if !job.is_lease_ending => {
+                    job.deadlines = Some(deadlines);
+                    job.parent.tell(Order::Postpone(deadlines)).await;
+                }
+                () = sigterm_due(own_deadlines) => job.stop_before_lease_ends(),
                 reason = &mut stop, if may_stop => {
                     stopped_for = Some(reason);
                     job.stop(Some(self.rules.grace_period()));
@@ -145,7 +165,9 @@ impl Supervisor {
                 received = self.signals.next() => job.forward(received),
                 () = sleep(pause.unwrap_or_default()), if pause.is_some() => {}
             }
-            if let Some(shutdown) = &mut job.shutdown {
+            if !job.is_stopped_by_keeper()
+                && let Some(shutdown) = &mut job.shutdown
+            {
                 shutdown.enforce(&mut job.processes);
             }
         }
@@ -155,6 +177,7 @@ impl Supervisor {
         Ok(Ended {
             status: job.status.ok_or_else(lost)?,
             stopped_for,
+            is_lease_ending: job.is_lease_ending,
             is_interrupted: job.interruption.is_some(),
         })
     }
@@ -163,6 +186,8 @@ impl Supervisor {
 /// A job that was started. If it is dropped, its keeper stops it.
 pub struct Job {
     rules: Rules,
+    /// Set if the job runs under a lock.
+    deadlines: Option<Deadlines>,
     parent: Parent,
     processes: Processes,
     /// The status of the first process, once it has exited.
@@ -175,9 +200,27 @@ pub struct Job {
     shutdown: Option<Shutdown>,
     /// Whether [`Self::stop`] has sent its signals.
     is_stopping: bool,
+    /// Whether the job is being stopped because its lease was not renewed in time.
+    is_lease_ending: bool,
 }
 
 impl Job {
+    fn is_under_lock(&self) -> bool {
+        self.deadlines.is_some()
+    }
+
+    /// Whether all processes have got SIGTERM.
+    fn is_terminated(&self) -> bool {
+        self.is_stopping
+            || self
+                .interruption
+                .is_some_and(|request| request.signal == Signal::TERM)
+    }
+
+    fn is_stopped_by_keeper(&self) -> bool {
+        self.is_lease_ending && self.parent.is_keeper()
+    }
+
     fn has_ended(&mut self) -> bool {
         match self.shutdown {
             None => self.status.is_some(),
@@ -203,7 +246,7 @@ impl Job {
     fn interrupt(&mut self, signal: Signal) {
         // Scripts under `lock` rely on getting SIGTERM for both signals.
         let signal = match signal {
-            Signal::INT if self.rules.is_under_lock() => Signal::TERM,
+            Signal::INT if self.is_under_lock() => Signal::TERM,
             other => other,
         };
         // A job that is being stopped needs no second signal, unless the caller insists.
@@ -222,9 +265,14 @@ impl Job {
                 if self.interruption.is_some() {
                     // The sender, such as systemd or Kubernetes, has its own time limit.
                     self.stop(self.rules.stop_timeout);
-                } else if status.signal().is_some() || (self.has_seen_signal && self.rules.is_under_lock()) {
+                } else if status.signal().is_some() || (self.has_seen_signal && self.is_under_lock()) {
                     self.stop(Some(self.rules.grace_period()));
                 }
+            }
+            Event::LeaseEnding => {
+                // The keeper has sent SIGTERM. The time limit here counts only if the keeper is killed.
+                self.is_stopping = true;
+                self.stop_before_lease_ends();
             }
             Event::KeeperFinished => self.processes.forget_keeper(),
             Event::KeeperKilled => {
@@ -232,6 +280,12 @@ impl Job {
                 self.stop(Some(self.rules.grace_period()));
             }
         }
+    }
+
+    fn stop_before_lease_ends(&mut self) {
+        self.is_lease_ending = true;
+        self.stop(Some(self.rules.grace_period()));
+        self.begin_shutdown(self.deadlines.map(Deadlines::until_sigkill));
     }
 
     /// Sends SIGTERM to each process that no signal has asked to exit yet, and SIGKILL after `timeout`.

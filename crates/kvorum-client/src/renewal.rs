@@ -1,12 +1,12 @@
 //! Leases that a task renews.
 //!
-//! A lease counts as alive until one TTL after the last confirmed renewal was *sent*, because the cluster cannot end it
-//! earlier. **A lease that was lost stays lost**, even if the cluster would still renew it.
+//! The cluster cannot end a lease earlier than one TTL after the last confirmed renewal was *sent*. The lease counts as
+//! lost a margin before that. **A lease that was lost stays lost**, even if the cluster would still renew it.
 
 use std::time::Duration;
 
 use tokio::sync::{oneshot, watch};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::proto::etcd;
 use crate::words::LEASE_LOST;
@@ -14,8 +14,9 @@ use crate::{Client, Code, Error, ErrorKind, txn};
 
 /// Shortest pause between two renewals.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
+const SAFETY_MARGIN_MAX: Duration = Duration::from_secs(1);
 
-/// A lease that is renewed in the background, three times per TTL, while this value lives.
+/// A lease that is renewed in the background, by default three times per TTL, while this value lives.
 ///
 /// Dropping it revokes the lease in the background, which deletes its keys. If the runtime ends first, the lease
 /// expires after its TTL. Renewals need a thread of the runtime, so do not block all of them.
@@ -30,38 +31,69 @@ pub struct Lease {
     revoked: oneshot::Sender<()>,
 }
 
-/// The moment from which a lease counts as lost. It does not move after it has passed.
+/// Decides when a lease counts as lost.
 #[derive(Clone, Debug)]
-pub(crate) struct Expiry(watch::Sender<Instant>);
+pub(crate) struct Expiry {
+    /// Follows from the last confirmed renewal. It does not move once the lease is lost.
+    deadline: watch::Sender<Instant>,
+    /// Whether the lease or its lock was found to be gone.
+    is_gone: watch::Sender<bool>,
+}
 
 impl Expiry {
+    fn at(deadline: Instant) -> Expiry {
+        Expiry {
+            deadline: watch::Sender::new(deadline),
+            is_gone: watch::Sender::new(false),
+        }
+    }
+
     fn has_passed(&self) -> bool {
-        let expiry = self.0.borrow();
-        *expiry <= Instant::now()
+        *self.is_gone.borrow() || *self.deadline.borrow() <= Instant::now()
     }
 
     fn postpone(&self, until: Instant) {
-        self.0.send_modify(|expiry| {
-            if Instant::now() < *expiry {
-                *expiry = until;
+        self.deadline.send_modify(|deadline| {
+            if Instant::now() < *deadline && !*self.is_gone.borrow() {
+                *deadline = until;
             }
         });
     }
 
     pub(crate) fn pass(&self) {
-        self.0.send_modify(|expiry| *expiry = Instant::now().min(*expiry));
+        self.is_gone.send_replace(true);
     }
 
-    async fn passed(&self) {
-        let mut changes = self.0.subscribe();
+    /// Waits until the lease is gone, or at most `notice` is left before its deadline.
+    async fn near(&self, notice: Duration) {
+        let mut is_gone = self.is_gone.subscribe();
         loop {
-            let expiry = *changes.borrow_and_update();
-            if self.has_passed() {
+            let left = self.deadline.borrow().saturating_duration_since(Instant::now());
+            if left <= notice || *is_gone.borrow_and_update() {
                 return;
             }
             // After a change and after the timeout alike, the loop looks again.
-            let _ = timeout_at(expiry, changes.changed()).await;
+            let _ = timeout(left - notice, is_gone.changed()).await;
         }
+    }
+
+    async fn passed(&self) {
+        self.near(Duration::ZERO).await;
+    }
+}
+
+/// The times of a granted lease.
+#[derive(Clone, Copy)]
+struct Schedule {
+    ttl: Duration,
+    /// The pause between two renewals.
+    interval: Duration,
+}
+
+impl Schedule {
+    /// How long the lease counts as alive after a confirmed renewal was sent.
+    fn validity(self) -> Duration {
+        self.ttl - Lease::safety_margin(self.ttl)
     }
 }
 
@@ -82,6 +114,15 @@ impl Client {
     /// # Errors
     /// See [`Error`]. Never [`Error::Unknown`]: a lease that nobody knows has no keys, and expires.
     pub async fn lease(&self, ttl: Duration) -> Result<Lease, Error> {
+        self.lease_renewed_every(ttl, Duration::MAX).await
+    }
+
+    /// Like [`Client::lease`], but renews after each `interval` if that is less than a third of the TTL. The lease then
+    /// survives a longer outage.
+    ///
+    /// # Errors
+    /// As [`Client::lease`].
+    pub async fn lease_renewed_every(&self, ttl: Duration, interval: Duration) -> Result<Lease, Error> {
         let ttl_s = i64::try_from(ttl.as_nanos().div_ceil(1_000_000_000)).unwrap_or(i64::MAX);
         let mut sent = Instant::now();
         let granted = self
@@ -92,6 +133,10 @@ impl Client {
                 error => error,
             })?;
         let (id, ttl) = (granted.id, Duration::from_secs(granted.ttl.max(0).unsigned_abs()));
+        let schedule = Schedule {
+            ttl,
+            interval: interval.min(ttl / 3),
+        };
         // A grant that waited for a leader leaves too little of the TTL.
         if sent.elapsed() > ttl / 3 {
             sent = Instant::now();
@@ -103,13 +148,13 @@ impl Client {
         let lease = Lease {
             client: self.with_default_timeout(),
             id,
-            expiry: Expiry(watch::Sender::new(sent + ttl)),
+            expiry: Expiry::at(sent + schedule.validity()),
             revoked,
         };
         tokio::spawn(keep(
             lease.client.clone(),
             id,
-            ttl,
+            schedule,
             lease.expiry.clone(),
             is_revoked,
         ));
@@ -135,8 +180,8 @@ impl Lease {
         self.client.put_request(txn::put(key, value, self.id)).await
     }
 
-    /// Whether the lease may have ended: a renewal found it gone, or none was confirmed for a whole TTL. Then it is no
-    /// longer renewed. A revocation by others shows at the next renewal.
+    /// Whether a renewal found the lease gone, or none was confirmed before its [deadline](Lease::deadline). Then it is
+    /// no longer renewed. A revocation by others shows at the next renewal.
     pub fn is_lost(&self) -> bool {
         self.expiry.has_passed()
     }
@@ -144,6 +189,24 @@ impl Lease {
     /// Waits until [`Lease::is_lost`] is true. Dropping the future changes nothing.
     pub async fn lost(&self) {
         self.expiry.passed().await;
+    }
+
+    /// Waits until the lease is lost, or will be within `notice` unless a renewal is confirmed. Use it for work that
+    /// needs time to stop. `notice` should be at most a third of the TTL. Dropping the future changes nothing.
+    pub async fn ending(&self, notice: Duration) {
+        self.expiry.near(notice).await;
+    }
+
+    /// When the lease counts as lost, unless a renewal is confirmed first. That is one [margin](Lease::safety_margin)
+    /// before it can expire in the cluster.
+    pub fn deadline(&self) -> watch::Receiver<Instant> {
+        self.expiry.deadline.subscribe()
+    }
+
+    /// The time that a holder has to react to a loss, before a lease with this TTL can expire: a tenth of the TTL, and at
+    /// most a second.
+    pub fn safety_margin(ttl: Duration) -> Duration {
+        SAFETY_MARGIN_MAX.min(ttl / 10)
     }
 
     /// Ends the lease and deletes its keys. Succeeds if the lease has ended already.
@@ -168,12 +231,12 @@ pub(crate) fn lease_lost() -> Error {
 }
 
 /// The task of a lease. It does not revoke a lost lease before its owner drops it: the owner may still be stopping.
-async fn keep(client: Client, id: i64, ttl: Duration, expiry: Expiry, revoked: oneshot::Receiver<()>) {
+async fn keep(client: Client, id: i64, schedule: Schedule, expiry: Expiry, revoked: oneshot::Receiver<()>) {
     // A member that does not answer must leave time for another one.
-    let renewer = client.with_timeout(client.timeout.min(ttl / 3));
+    let renewer = client.with_timeout(client.timeout.min(schedule.ttl / 3));
     let renew = || async { Ok(renewer.lease_keep_alive(id).await?.ttl) };
     let renewing = async {
-        renew_until_lost(&expiry, ttl, renew).await;
+        renew_until_lost(&expiry, schedule, renew).await;
         std::future::pending().await
     };
     let is_revoked = tokio::select! {
@@ -185,18 +248,19 @@ async fn keep(client: Client, id: i64, ttl: Duration, expiry: Expiry, revoked: o
     }
 }
 
-/// Calls `renew`, which returns the new TTL, after each third of `ttl`, and soon after a failure.
-async fn renew_until_lost<F>(expiry: &Expiry, ttl: Duration, renew: impl Fn() -> F)
+/// Calls `renew`, which returns the new TTL, after each interval, and soon after a failure.
+async fn renew_until_lost<F>(expiry: &Expiry, schedule: Schedule, renew: impl Fn() -> F)
 where
     F: Future<Output = Result<i64, Error>>,
 {
     let renewals = async {
         loop {
-            let remaining = expiry.0.borrow().saturating_duration_since(Instant::now());
-            sleep(remaining.saturating_sub(ttl - ttl / 3).max(RETRY_PAUSE)).await;
+            let remaining = expiry.deadline.borrow().saturating_duration_since(Instant::now());
+            let pause = remaining.saturating_sub(schedule.validity() - schedule.interval);
+            sleep(pause.max(RETRY_PAUSE)).await;
             let sent = Instant::now();
             match renew().await {
-                Ok(1..) => expiry.postpone(sent + ttl),
+                Ok(1..) => expiry.postpone(sent + schedule.validity()),
                 Ok(_) => return expiry.pass(),
                 Err(_) => {}
             }
@@ -215,12 +279,16 @@ mod tests {
     use super::*;
 
     const TTL: Duration = Duration::from_secs(9);
+    const SCHEDULE: Schedule = Schedule {
+        ttl: TTL,
+        interval: Duration::from_secs(3),
+    };
 
     /// When the lease is lost, if it is within a minute. `answer` maps the second of a request to its delay in seconds,
     /// and to the TTL in its answer.
     async fn loss(answer: impl Fn(u64) -> (u64, Option<i64>)) -> Option<u64> {
         let start = Instant::now();
-        let expiry = Expiry(watch::Sender::new(start + TTL));
+        let expiry = Expiry::at(start + SCHEDULE.validity());
         let renew = || async {
             let (delay, ttl) = answer(start.elapsed().as_secs());
             sleep(Duration::from_secs(delay)).await;
@@ -228,9 +296,9 @@ mod tests {
                 message: String::new(),
             })
         };
-        let lost = timeout_at(
-            start + Duration::from_secs(60),
-            renew_until_lost(&expiry, TTL, renew),
+        let lost = timeout(
+            Duration::from_secs(60),
+            renew_until_lost(&expiry, SCHEDULE, renew),
         )
         .await;
         assert_eq!(lost.is_ok(), expiry.has_passed());
@@ -238,15 +306,15 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn lease_survives_an_outage_that_ends_just_before_its_ttl() {
+    async fn lease_survives_an_outage_that_ends_just_before_its_deadline() {
         assert_eq!(loss(|now| (0, (now >= 8).then_some(9))).await, None);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn lease_is_lost_one_ttl_after_the_last_confirmed_renewal_was_sent() {
-        assert_eq!(loss(|_| (0, None)).await, Some(9));
-        assert_eq!(loss(|_| (100, Some(9))).await, Some(9));
-        assert_eq!(loss(|now| (5, (now == 3).then_some(9))).await, Some(12));
+    async fn lease_is_lost_within_one_ttl_after_the_last_confirmed_renewal_was_sent() {
+        assert_eq!(loss(|_| (0, None)).await, Some(8));
+        assert_eq!(loss(|_| (100, Some(9))).await, Some(8));
+        assert_eq!(loss(|now| (5, (now == 3).then_some(9))).await, Some(11));
     }
 
     #[tokio::test(start_paused = true)]
@@ -255,8 +323,20 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn notice_counts_back_from_the_latest_deadline() {
+        let start = Instant::now();
+        let expiry = Expiry::at(start + TTL);
+        let renewal = async {
+            sleep(Duration::from_secs(3)).await;
+            expiry.postpone(Instant::now() + TTL);
+        };
+        tokio::join!(expiry.near(Duration::from_secs(2)), renewal);
+        assert_eq!((start.elapsed().as_secs(), expiry.has_passed()), (10, false));
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn late_confirmation_does_not_revive_a_lost_lease() {
-        let expiry = Expiry(watch::Sender::new(Instant::now() + TTL));
+        let expiry = Expiry::at(Instant::now() + TTL);
         tokio::time::advance(TTL).await;
         expiry.postpone(Instant::now() + TTL);
         assert!(expiry.has_passed());

@@ -8,7 +8,7 @@ use std::process::ExitStatus;
 
 use bytes::Bytes;
 use clap::ArgMatches;
-use kvorum_cli::concurrency::{self, Interruption, Lease};
+use kvorum_cli::concurrency::{self, Interruption, Lease, Timing};
 use kvorum_client::Client;
 use kvorum_client::proto::etcd::{RangeRequest, RangeResponse};
 
@@ -35,7 +35,10 @@ pub async fn lock(global: &Global, matches: &ArgMatches) -> Result<(), Failed> {
     }
     let ttl = Some(number_of(matches, "ttl")).filter(|ttl| *ttl > 0);
     with_lease(&client, ttl.unwrap_or(TTL_S), async |lease, mut interruption| {
-        let waiting = until(&mut interruption, client.lock(bytes(name), lease.id));
+        let waiting = until(
+            &mut interruption,
+            lease.acquire(client.lock(bytes(name), lease.id)),
+        );
         let held = lease.during(EXPIRED, waiting).await?;
         let revision = held.header.as_ref().map_or(0, |header| header.revision);
         let loss = lease.loss(&held.key, revision);
@@ -106,7 +109,7 @@ async fn with_lease(
     work: impl AsyncFnOnce(&Lease, Interruption) -> Result<(), Failed>,
 ) -> Result<(), Failed> {
     let mut interruption = Interruption::listen()?;
-    let lease = until(&mut interruption, Lease::grant(client, ttl_s)).await?;
+    let lease = until(&mut interruption, Lease::grant(client, Timing::of_ttl(ttl_s))).await?;
     let outcome = work(&lease, interruption).await;
     let revoked = lease.end(Ok(())).await;
     outcome.and(revoked.map_err(Failed::from))

@@ -1,7 +1,7 @@
 //! The keeper: a second process of this binary, which is the parent of one job.
 //!
-//! It adopts and reaps the job's orphans, and reports the exit of the first process. It acts by itself only when kvorum
-//! cannot: it stops the job if kvorum is killed, and suspends a job under a lock while kvorum is suspended.
+//! It adopts and reaps the job's orphans, and reports the exit of the first process. It stops the job if kvorum is killed, or
+//! if the lock's lease is about to end. For that it needs nothing from kvorum, which may be suspended.
 
 use std::io;
 use std::os::unix::process::CommandExt;
@@ -11,14 +11,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustix::process::{Pid, Signal, WaitOptions, getpid, setsid, wait};
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::sleep;
 
 use super::Rules;
+use super::lease::{Deadlines, sigterm_due};
 use super::link::{Link, Order, Report};
-use super::processes::{Processes, resume};
+use super::processes::Processes;
 use super::shutdown::Shutdown;
 use super::signals::Signals;
-use super::table::Process;
 use crate::child::cannot_run;
 use crate::failure::{self, Failure};
 
@@ -80,9 +80,14 @@ async fn run() -> io::Result<()> {
     adopt_orphans();
 
     let mut link = Link::accept()?;
-    let Some(Order::Start(program, rules)) = link.receive().await else {
+    let Some(Order::Start(program, rules, deadlines)) = link.receive().await else {
         return Ok(());
     };
+    if deadlines.is_some_and(|deadlines| deadlines.until_sigterm().is_zero()) {
+        let message = "lock lost: its lease could not be renewed; the command was not started";
+        link.send(Report::NotStarted(message.to_owned())).await;
+        return Ok(());
+    }
     let mut command = program.job_command();
     let first = match command.spawn() {
         Ok(child) => Pid::from_child(&child),
@@ -100,6 +105,8 @@ async fn run() -> io::Result<()> {
     let keeper = Keeper {
         link,
         rules,
+        deadlines,
+        is_terminated: false,
         first: Some(first),
         processes: Processes::default().started(Some(first), Some(getpid())),
     };
@@ -110,32 +117,27 @@ async fn run() -> io::Result<()> {
 struct Keeper {
     link: Link,
     rules: Rules,
+    deadlines: Option<Deadlines>,
+    /// Whether kvorum has sent SIGTERM to the job.
+    is_terminated: bool,
     first: Option<Pid>,
     processes: Processes,
 }
 
 impl Keeper {
     async fn keep(mut self, mut exits: tokio::signal::unix::Signal) {
-        let mut last_order = Instant::now();
-        let mut suspended: Option<Vec<Process>> = None;
-        let mut resumed: Option<Vec<Process>> = None;
         while self.reap().await {
-            let silence_max = self.rules.unattended_max().filter(|_| suspended.is_none());
             tokio::select! {
                 biased;
-                order = self.link.receive() => {
-                    let Some(order) = order else { return self.stop_job().await };
-                    last_order = Instant::now();
-                    if let Some(resumed) = &resumed {
-                        self.processes.resume_again(resumed);
-                    }
-                    resumed = suspended.take().inspect(|suspended| resume(suspended));
-                    if matches!(order, Order::Release) {
-                        return;
-                    }
-                }
-                () = sleep_until(last_order + silence_max.unwrap_or_default()), if silence_max.is_some() => {
-                    suspended = Some(self.processes.suspend(|process| !process.is_suspended()));
+                order = self.link.receive() => match order {
+                    Some(Order::Postpone(deadlines)) => self.deadlines = Some(deadlines),
+                    Some(Order::Terminated) => self.is_terminated = true,
+                    Some(Order::Release) => return,
+                    Some(Order::Start(..)) | None => return self.stop_job().await,
+                },
+                () = sigterm_due(self.deadlines) => {
+                    self.link.send(Report::LeaseEnding).await;
+                    self.stop_job().await;
                 }
                 _ = exits.recv() => {}
             }
@@ -160,12 +162,16 @@ impl Keeper {
         }
     }
 
-    /// Stops the job of a killed kvorum, before its lease expires.
-    async fn stop_job(mut self) {
-        let grace_period = self.rules.grace_period();
+    /// Stops the job, before its lease can end.
+    async fn stop_job(&mut self) {
         let mut shutdown = Shutdown::begin();
-        shutdown.limit(grace_period.min(self.rules.unattended_max().unwrap_or(grace_period)));
-        self.processes.signal(Signal::TERM, |_| true);
+        shutdown.limit(self.rules.grace_period());
+        if let Some(deadlines) = self.deadlines {
+            shutdown.limit(deadlines.until_sigkill());
+        }
+        if !self.is_terminated {
+            self.processes.signal(Signal::TERM, |_| true);
+        }
         while self.reap().await || !self.processes.have_exited() {
             sleep(shutdown.poll_pause()).await;
             shutdown.enforce(&mut self.processes);

@@ -18,14 +18,18 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 
+use super::lease::Deadlines;
 use super::{Program, Rules};
 
 /// A message to the keeper.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Order {
-    Start(Program, Rules),
-    /// kvorum is running, and so renews its lease.
-    Heartbeat,
+    /// A job under a lock has deadlines.
+    Start(Program, Rules, Option<Deadlines>),
+    /// The lease was renewed.
+    Postpone(Deadlines),
+    /// kvorum has sent SIGTERM to the job, which needs no second one.
+    Terminated,
     /// Exit, and leave the remaining processes alone.
     Release,
 }
@@ -35,6 +39,8 @@ pub(super) enum Order {
 pub(super) enum Report {
     Started(RawPid),
     NotStarted(String),
+    /// The lease was not renewed in time, so the keeper stops the job.
+    LeaseEnding,
     FirstExited {
         wait_status: i32,
     },

@@ -3,23 +3,21 @@
 use std::future::pending;
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
-use std::time::Duration;
 
 use rustix::process::{Pid, WaitOptions, wait, waitpid};
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::time::{Instant, sleep_until};
 
+use super::lease::Deadlines;
 use super::link::{Link, Order, Report};
 use super::processes::Processes;
 use super::{Program, Rules, keeper};
 use crate::child::cannot_run;
 use crate::failure::Failure;
 
-/// The number of heartbeats in the time after which a keeper suspends its job.
-const HEARTBEATS_PER_LIMIT: u32 = 5;
-
 pub(super) enum Event {
     FirstExited(ExitStatus),
+    /// The keeper has begun to stop the job, because the lease was not renewed.
+    LeaseEnding,
     KeeperFinished,
     KeeperKilled,
 }
@@ -32,15 +30,19 @@ pub(super) enum Parent {
 }
 
 impl Parent {
-    pub(super) async fn start(program: Program, rules: Rules) -> Result<(Parent, Processes), Failure> {
+    pub(super) async fn start(
+        program: Program,
+        rules: Rules,
+        deadlines: Option<Deadlines>,
+    ) -> Result<(Parent, Processes), Failure> {
         let Some(command) = keeper::command() else {
             return Parent::start_directly(&program);
         };
         // If the keeper is killed, this process inherits the job.
         keeper::adopt_orphans();
         let processes = Processes::excluding_present();
-        let mut handle = KeeperHandle::spawn(command, rules).map_err(|error| keeper::cannot_start(&error))?;
-        handle.link.send(Order::Start(program, rules)).await;
+        let mut handle = KeeperHandle::spawn(command).map_err(|error| keeper::cannot_start(&error))?;
+        handle.link.send(Order::Start(program, rules, deadlines)).await;
         let first = match handle.link.receive().await {
             Some(Report::Started(pid)) => Pid::from_raw(pid),
             Some(Report::NotStarted(message)) => {
@@ -70,14 +72,26 @@ impl Parent {
         matches!(self, Parent::Ended)
     }
 
+    pub(super) fn is_keeper(&self) -> bool {
+        matches!(self, Parent::Keeper(_))
+    }
+
+    /// Sends an order to the keeper, if there is one.
+    pub(super) async fn tell(&mut self, order: Order) {
+        if let Parent::Keeper(handle) = self {
+            handle.link.send(order).await;
+        }
+    }
+
     /// Waits for the next event. Dropping the future loses nothing.
     pub(super) async fn next(&mut self) -> Event {
         let last = match self {
             Parent::Keeper(handle) => {
-                let last = match handle.receive().await {
+                let last = match handle.link.receive().await {
                     Some(Report::FirstExited { wait_status }) => {
                         return Event::FirstExited(ExitStatus::from_raw(wait_status));
                     }
+                    Some(Report::LeaseEnding) => return Event::LeaseEnding,
                     Some(_) => Event::KeeperFinished,
                     None => Event::KeeperKilled,
                 };
@@ -106,35 +120,15 @@ impl Parent {
 pub(super) struct KeeperHandle {
     pid: Pid,
     link: Link,
-    /// Only a job under a lock needs heartbeats.
-    heartbeat_interval: Option<Duration>,
-    next_heartbeat: Instant,
 }
 
 impl KeeperHandle {
-    fn spawn(mut command: std::process::Command, rules: Rules) -> std::io::Result<Self> {
+    fn spawn(mut command: std::process::Command) -> std::io::Result<Self> {
         let (link, input) = Link::create()?;
         Ok(KeeperHandle {
             pid: Pid::from_child(&command.stdin(input).spawn()?),
             link,
-            heartbeat_interval: rules.unattended_max().map(|limit| limit / HEARTBEATS_PER_LIMIT),
-            next_heartbeat: Instant::now(),
         })
-    }
-
-    /// Waits for a report, and sends heartbeats meanwhile.
-    async fn receive(&mut self) -> Option<Report> {
-        let Some(interval) = self.heartbeat_interval else {
-            return self.link.receive().await;
-        };
-        loop {
-            tokio::select! {
-                report = self.link.receive() => return report,
-                () = sleep_until(self.next_heartbeat) => {}
-            }
-            self.link.send(Order::Heartbeat).await;
-            self.next_heartbeat = Instant::now() + interval;
-        }
     }
 
     /// Waits for a keeper that is exiting, so that it leaves no zombie.

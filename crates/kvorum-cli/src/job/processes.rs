@@ -119,17 +119,17 @@ impl Processes {
 
     /// Kills all processes. They are suspended first, so that none escapes by forking.
     pub(super) fn kill(&mut self) {
-        for process in self.suspend(|_| true) {
+        for process in self.suspend() {
             send(process.pid, Signal::KILL);
         }
     }
 
-    /// Suspends the selected processes, and returns them for [`resume`].
-    pub(super) fn suspend(&mut self, is_selected: impl Fn(&Process) -> bool) -> Vec<Process> {
+    /// Suspends all processes, and returns them.
+    fn suspend(&mut self) -> Vec<Process> {
         let mut suspended = Vec::new();
         let mut handled = BTreeSet::new();
         for _ in 0..SUSPEND_ROUNDS_MAX {
-            let mut found = self.recipients(&is_selected);
+            let mut found = self.recipients(|_| true);
             found.retain(|process| handled.insert(process.pid));
             if found.is_empty() {
                 break;
@@ -140,13 +140,6 @@ impl Processes {
             suspended.append(&mut found);
         }
         suspended
-    }
-
-    /// Continues those of the `resumed` processes that still belong to the job. `su` and `runuser` suspend themselves when
-    /// they notice that their child was suspended, which can be after [`resume`].
-    pub(super) fn resume_again(&mut self, resumed: &[Process]) {
-        let was_resumed = |process: &Process| resumed.iter().any(|earlier| earlier.includes(process));
-        resume(&self.recipients(was_resumed));
     }
 
     /// The selected processes, each once. If all of the job's own group is selected, one entry stands for it, because a
@@ -212,7 +205,7 @@ impl Processes {
 }
 
 /// Children continue before their parents, so that a shell does not take their suspension for Ctrl-Z.
-pub(super) fn resume(suspended: &[Process]) {
+fn resume(suspended: &[Process]) {
     for process in suspended.iter().rev() {
         send(process.pid, Signal::CONT);
     }

@@ -3,7 +3,6 @@
 use std::time::{Duration, Instant};
 
 use super::processes::Processes;
-use crate::units::format_duration;
 
 /// After this time, a shutdown names the processes that it waits for.
 const NOTICE_DELAY: Duration = Duration::from_secs(15);
@@ -29,25 +28,35 @@ impl Shutdown {
         }
     }
 
-    /// Starts the time limit, unless it runs already.
+    /// Starts a time limit, unless an earlier one ends sooner.
     pub(super) fn limit(&mut self, timeout: Duration) {
-        self.limit.get_or_insert((Instant::now(), timeout));
+        if timeout < self.time_left() {
+            self.limit = Some((Instant::now(), timeout));
+        }
+    }
+
+    fn time_left(&self) -> Duration {
+        self.limit.map_or(Duration::MAX, |(start, timeout)| {
+            timeout.saturating_sub(start.elapsed())
+        })
     }
 
     pub(super) fn poll_pause(&self) -> Duration {
-        (self.began.elapsed() / 10).clamp(POLL_PAUSE_MIN, POLL_PAUSE_MAX)
+        let pause = (self.began.elapsed() / 10).clamp(POLL_PAUSE_MIN, POLL_PAUSE_MAX);
+        match self.has_killed {
+            true => pause,
+            // SIGKILL must not be late, because the lease may end soon after it.
+            false => pause.min(self.time_left()),
+        }
     }
 
     /// Kills the processes if their time is up. Even then some may stay, such as those of another user.
     pub(super) fn enforce(&mut self, processes: &mut Processes) {
-        if let Some((start, timeout)) = self.limit
-            && start.elapsed() >= timeout
-        {
+        if self.time_left().is_zero() {
             let names = processes.names();
             processes.kill();
             if let (Some(names), false) = (names, self.has_killed) {
-                let timeout = format_duration(timeout);
-                eprintln!("warning: the stop timeout of {timeout} has passed; sent SIGKILL to {names}");
+                eprintln!("warning: the command did not stop in time; sent SIGKILL to {names}");
             }
             self.has_killed = true;
         }

@@ -51,10 +51,6 @@ impl Process {
         self.state == 'Z'
     }
 
-    pub(super) fn is_suspended(&self) -> bool {
-        self.state == 'T'
-    }
-
     pub(super) fn ignores(&self, signal: Signal) -> bool {
         self.ignored & (1 << (signal.as_raw() - 1)) != 0
     }
@@ -222,7 +218,7 @@ mod tests {
         let process = Process::read(directory.path()).unwrap();
         assert_eq!((process.pid, process.parent, process.group), (7, 5, 6));
         assert_eq!(process.started, "4242");
-        assert!(process.is_suspended() && process.ignores(Signal::INT) && !process.ignores(Signal::HUP));
+        assert!(process.state == 'T' && process.ignores(Signal::INT) && !process.ignores(Signal::HUP));
     }
 
     #[test]

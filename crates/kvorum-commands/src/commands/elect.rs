@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 
 use clap::Args;
-use kvorum_cli::concurrency::{Interruption, Lease};
+use kvorum_cli::concurrency::{Interruption, Lease, TTL_S_MAX, Timing};
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
 use kvorum_cli::units::parse_seconds;
@@ -31,8 +31,8 @@ pub struct ElectArgs {
     /// Print the key and value of the leader, and of each new leader, until interrupted
     #[arg(short, long)]
     listen: bool,
-    /// Time to live of the leader's lease; if the lease is not renewed in this time, leadership is lost
-    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = |text: &str| parse_seconds(text, 1..=86_400))]
+    /// Time to live of the leader's lease; without renewals, leadership is given up when a third is left
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = |text: &str| parse_seconds(text, 1..=TTL_S_MAX))]
     ttl: i64,
     #[command(flatten)]
     pub client: ClientArgs,
@@ -53,13 +53,13 @@ pub(crate) async fn execute(args: ElectArgs) -> Result<(), Failure> {
     let attempt = Attempt::start(&client, Goal::Election, &name, args.client.timeout);
     let mut interruption = Interruption::listen()?;
     let lease = tokio::select! {
-        granted = Lease::grant(&client, args.ttl) => granted?,
+        granted = Lease::grant(&client, Timing::of_ttl(args.ttl)) => granted?,
         () = interruption.wait() => return Ok(()),
     };
     let id = lease.id;
     let leading = async {
         let won = tokio::select! {
-            won = client.campaign(name.clone(), id, value.clone()) => won?,
+            won = lease.acquire(client.campaign(name.clone(), id, value.clone())) => won?,
             () = interruption.wait() => return Ok(()),
             failure = attempt.wait(id) => return Err(failure),
         };
@@ -69,7 +69,7 @@ pub(crate) async fn execute(args: ElectArgs) -> Result<(), Failure> {
         print(&record, json)?;
         tokio::select! {
             () = interruption.wait() => Ok(()),
-            reason = lease.loss(&leader.key, leader.rev) => Err(Failure::error(format!("leadership lost: {reason}"))),
+            reason = lease.notice_of_loss(&leader.key, leader.rev) => Err(Failure::error(format!("leadership lost: {reason}"))),
         }
     };
     let result = lease

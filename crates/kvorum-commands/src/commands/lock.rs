@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use kvorum_cli::child::passed_on;
-use kvorum_cli::concurrency::{self, Interruption, Lease};
+use kvorum_cli::concurrency::{self, Interruption, Lease, TTL_S_MAX, Timing};
 use kvorum_cli::failure::{Code, Failure};
 use kvorum_cli::help::example;
 use kvorum_cli::job::STOP_TIMEOUT_HELP;
@@ -34,9 +34,10 @@ pub struct LockArgs {
     /// Give up at once if another process holds the lock
     #[arg(long)]
     no_wait: bool,
-    /// Time to live of the lock's lease; if the lease is not renewed in this time, the lock is lost
-    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = |text: &str| parse_seconds(text, 1..=86_400))]
-    ttl: i64,
+    /// Time to live of the lock's lease; without renewals, the lock is given up when a third is left [default: 30s, or 20s
+    /// more than --stop-timeout]
+    #[arg(long, value_name = "DURATION", value_parser = |text: &str| parse_seconds(text, 1..=TTL_S_MAX))]
+    ttl: Option<i64>,
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, requires = "command", help = STOP_TIMEOUT_HELP)]
     stop_timeout: Option<Duration>,
     #[command(flatten)]
@@ -57,14 +58,18 @@ pub(crate) async fn execute(args: LockArgs) -> Result<(), Failure> {
     let name = bytes(args.name);
     let attempt = Attempt::start(&client, Goal::Lock, &name, args.client.timeout);
     let mut interruption = Interruption::listen()?;
+    let timing = match args.ttl {
+        Some(ttl_s) => Timing::of_ttl(ttl_s),
+        None => Timing::of_stop_timeout(args.stop_timeout),
+    };
     let lease = tokio::select! {
-        granted = Lease::grant(&client, args.ttl) => granted?,
+        granted = Lease::grant(&client, timing) => granted?,
         () = interruption.wait() => return Err(interrupted()),
     };
     let id = lease.id;
     let waiting = async {
         tokio::select! {
-            held = client.lock(name.clone(), id) => Ok(held?),
+            held = lease.acquire(client.lock(name.clone(), id)) => Ok(held?),
             () = interruption.wait() => Err(interrupted()),
             failure = attempt.wait(id), if !args.no_wait => Err(failure),
             failure = attempt.refuse_to_wait(id), if args.no_wait => Err(failure),
@@ -120,6 +125,6 @@ async fn hold(
     out.end()?;
     tokio::select! {
         () = interruption.wait() => Ok(()),
-        reason = lease.loss(key, revision) => Err(Failure::error(format!("lock lost: {reason}"))),
+        reason = lease.notice_of_loss(key, revision) => Err(Failure::error(format!("lock lost: {reason}"))),
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! All processes of a job inherit one `flock`. So the kernel, and not the code under test, says whether any of them is left.
 
+mod faults;
 mod seeded;
 mod surroundings;
 
@@ -76,6 +77,11 @@ impl Stage {
         assert_eq!(ran.code, Some(0), "{ran:?}");
     }
 
+    /// The same for a process that may have exited, as a holder with a short TTL does on a busy machine.
+    async fn try_signal(&self, name: &str, signal: &str) {
+        Ran::of(self.command(&format!("kill -{signal} $(<{name})"))).await;
+    }
+
     fn is_suspended(&self, name: &str) -> bool {
         let status = fs::read_to_string(format!("/proc/{}/status", self.read(name).trim()));
         status.unwrap().contains("State:\tT")
@@ -107,9 +113,7 @@ async fn jobs_end_as_users_expect() {
     other_children_of_kvorum_are_spared_and_reaped(&cluster).await;
     short_lived_processes_are_awaited_without_the_keeper(&cluster).await;
     nohup_protects_the_job(&cluster).await;
-    wrapper_that_suspends_itself_late_continues(&cluster).await;
     interactive_job_gets_input_and_job_control(&cluster).await;
-    job_of_a_suspended_holder_does_not_run_without_its_lock(&cluster).await;
 }
 
 async fn shutdown_of_a_child_gets_its_time(cluster: &Cluster) {
@@ -210,35 +214,4 @@ async fn interactive_job_gets_input_and_job_control(cluster: &Cluster) {
         assert!(screen.contains("got hello"), "{screen}");
         assert_eq!(stage.read("interrupts"), "\n", "Ctrl-C arrives once");
     }
-}
-
-/// `su` does this if it has noticed the suspension of its child.
-async fn wrapper_that_suspends_itself_late_continues(cluster: &Cluster) {
-    let job = "trap 'trap - CONT; kill -STOP $$; kill $!; exit 7' CONT; sleep 300 & echo $$ >first; wait";
-    let stage = Stage::new(cluster, job).await;
-    let holder = stage.start(r#""$KV" lock l --ttl 8s"#, false);
-    stage.wait_for_lines("first", 1).await;
-    stage.signal("kvorum", "STOP").await;
-    until("the job is suspended", || stage.is_suspended("first")).await;
-    stage.signal("kvorum", "CONT").await;
-    let (code, screen) = holder.end().await;
-    // On a busy machine, the lease can expire first.
-    assert!(code == Some(7) || screen.contains("lock lost"), "{screen}");
-}
-
-async fn job_of_a_suspended_holder_does_not_run_without_its_lock(cluster: &Cluster) {
-    let stage = Stage::new(cluster, "setsid sleep 300 & echo $! >worker; wait").await;
-    let holder = stage.start(r#""$KV" lock l --ttl 6s"#, false);
-    stage.wait_for_lines("worker", 1).await;
-    stage.signal("kvorum", "STOP").await;
-    until("the job is suspended", || stage.is_suspended("worker")).await;
-    eventually("the lease expires", PATIENCE, async || {
-        (stage.contenders().await == 0).then_some(())
-    })
-    .await;
-
-    stage.signal("kvorum", "CONT").await;
-    let (code, screen) = holder.end().await;
-    assert!(code == Some(1) && screen.contains("lock lost"), "{screen}");
-    assert!(!stage.has_processes());
 }

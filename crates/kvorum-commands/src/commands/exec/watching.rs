@@ -12,7 +12,7 @@ use futures_util::StreamExt;
 use futures_util::stream::{SelectAll, select_all};
 use kvorum_cli::child;
 use kvorum_cli::failure::Failure;
-use kvorum_cli::job::{self, Rules, Supervisor};
+use kvorum_cli::job::{self, Supervisor};
 use kvorum_cli::units::format_duration;
 use kvorum_client::{Client, Error, ErrorKind, Updates};
 use tokio::sync::watch;
@@ -42,10 +42,7 @@ pub(super) async fn run(
 
 async fn supervise(args: &ExecArgs, mut newest: watch::Receiver<Variables>) -> Result<(), Failure> {
     job::reap_orphans();
-    let mut supervisor = Supervisor::new(Rules {
-        stop_timeout: args.stop_timeout,
-        lock_ttl: None,
-    })?;
+    let mut supervisor = Supervisor::new(args.stop_timeout, None)?;
     let mut variables = newest.borrow_and_update().clone();
     let mut job = supervisor.start(program(&args.command, &variables)).await?;
     loop {
