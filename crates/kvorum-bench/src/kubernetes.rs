@@ -11,12 +11,12 @@ use kvorum_client::proto::etcd::compare::{CompareTarget, TargetUnion};
 use kvorum_client::proto::etcd::request_op::Request;
 use kvorum_client::proto::etcd::{Compare, PutRequest, RangeRequest, RequestOp, TxnRequest};
 use kvorum_client::proto::mvcc::Event;
-use kvorum_client::{Client, Options, TlsOptions, WatchItem, WatchOptions};
+use kvorum_client::{Client, ErrorKind, Options, TlsOptions, WatchItem, WatchOptions, prefix_range};
 use serde_json::json;
 
 use super::errors::Errors;
 use super::load::CallMetrics;
-use super::message::{VALUE_HEAD, push_key};
+use super::message::{KEY_PREFIX, VALUE_HEAD, push_key};
 use super::report::{Measured, Measuring, Report};
 use super::{BenchArgs, DRAIN_TIMEOUT};
 
@@ -110,6 +110,7 @@ impl Run<'_> {
     }
 
     async fn measure(&self) -> Result<(Metrics, Measured), Failure> {
+        self.refuse_other_keys().await?;
         self.list().await?;
         self.watched
             .replace(vec![self.acknowledged.get(); self.clients.len()]);
@@ -118,6 +119,39 @@ impl Run<'_> {
             done = self.write_all() => done,
             Err(failure) = try_join(watchers, self.compact()) => Err(failure),
         }
+    }
+
+    /// A compaction discards the history of all keys, so the store must have only those of the benchmark.
+    async fn refuse_other_keys(&self) -> Result<(), Failure> {
+        if self.args.compact_other_keys {
+            return Ok(());
+        }
+        let refusal = |why: &str| {
+            Failure::usage(format!(
+                "`bench kubernetes` compacts the history of all keys, and {why}"
+            ))
+            .advise("use an empty cluster, or add --compact-other-keys")
+        };
+        let unbounded = Bytes::from_static(&[0]);
+        let (first, end) = prefix_range(KEY_PREFIX);
+        for (key, range_end) in [(unbounded.clone(), first), (end, unbounded)] {
+            let request = RangeRequest {
+                key,
+                range_end,
+                limit: 1,
+                keys_only: true,
+                ..RangeRequest::default()
+            };
+            match self.clients[0].range(request).await {
+                Ok(found) if found.kvs.is_empty() => {}
+                Ok(_) => return Err(refusal("the store has keys outside `bench/`")),
+                Err(error) if error.kind() == ErrorKind::PermissionDenied => {
+                    return Err(refusal("this user cannot check for keys outside `bench/`"));
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(())
     }
 
     /// Learns the revisions of the keys that an earlier run has left.
@@ -310,6 +344,8 @@ impl Run<'_> {
             let revision = self.acknowledged.get();
             tokio::time::sleep(COMPACTION_INTERVAL).await;
             if revision > compacted {
+                // Other clients may have begun to use the store.
+                self.refuse_other_keys().await?;
                 self.clients[0].compact(revision, false).await?;
                 compacted = revision;
             }

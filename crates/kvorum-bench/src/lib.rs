@@ -184,6 +184,9 @@ pub struct BenchArgs {
     /// Number of puts per call when writing the initial keys for a read benchmark
     #[arg(long, value_name = "N", default_value_t = 1, conflicts_with = "no_fill", value_parser = clap::value_parser!(u64).range(1..=128))]
     fill_puts: u64,
+    /// In `kubernetes`, run even if the store has keys outside `bench/`, and discard their history too
+    #[arg(long)]
+    compact_other_keys: bool,
     /// Report the CPU time and memory of these processes, comma-separated
     #[arg(long, value_name = "PID", value_delimiter = ',')]
     pids: Vec<u32>,

@@ -44,7 +44,7 @@ pub fn is_value(value: &[u8], key: u64, size: usize) -> bool {
         && fill.next().is_some_and(|made| made.starts_with(tail))
 }
 
-const KEY_PREFIX: &[u8] = b"bench/";
+pub const KEY_PREFIX: &[u8] = b"bench/";
 /// Minimum size of a key, in bytes: `bench/` and 14 digits.
 pub const KEY_SIZE_MIN: usize = 20;
 
