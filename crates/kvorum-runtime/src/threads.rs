@@ -6,6 +6,7 @@ pub(crate) mod apply_space;
 pub(crate) mod compactor;
 pub(crate) mod delays;
 pub(crate) mod full_peers;
+pub(crate) mod history;
 pub(crate) mod leadership;
 pub(crate) mod log;
 pub(crate) mod log_metrics;

@@ -29,6 +29,8 @@ pub(crate) const REPLACES: Note = Note(".replaces");
 pub(crate) const BACKUP: Note = Note(".backup-begun");
 /// The incarnation that is known to be in use. It spares later starts from reading the log and the store twice.
 pub(crate) const USED: Note = Note(".used");
+/// The member's `--history` at its last start, in ms.
+pub(crate) const HISTORY: Note = Note(".history");
 /// When the member last gave up a damaged log by itself, in Unix seconds. It is about the disk, so it outlasts the data.
 pub(crate) const REJOINED: Note = Note(".rejoined-after-damage");
 /// The incarnation that was started [beside another copy](super::duplicate) of itself.

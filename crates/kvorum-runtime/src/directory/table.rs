@@ -45,6 +45,7 @@ pub(super) const TABLE: &[Entry] = &[
     in_root(notes::REPLACES.0, Nothing, Cleared).checked(is_number),
     in_root(notes::BACKUP.0, Nothing, Cleared),
     in_root(notes::USED.0, Nothing, Cleared),
+    in_root(notes::HISTORY.0, Nothing, Cleared),
     in_root(notes::FENCED.0, Nothing, Cleared),
     in_root(notes::OBSOLETE.0, Nothing, Cleared),
     in_root(DISCARDING, Nothing, Cleared),

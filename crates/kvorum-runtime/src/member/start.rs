@@ -60,7 +60,7 @@ use crate::peers::{PeerNet, WINDOW_BYTES};
 use crate::threads::delays::Delays;
 use crate::threads::leadership::Leadership;
 use crate::threads::replica::Outlets;
-use crate::threads::standby;
+use crate::threads::{history, standby};
 
 /// What a member needs for its connections to peers.
 pub(crate) struct PeerSetup {
@@ -462,6 +462,7 @@ fn run_threads(
         send_snapshot: Box::new(move |message| network.sender.send(message)),
         measure,
         publish: publisher(options, &wiring, network.delays),
+        is_raising_history: history::start(options, &wiring.handle, &wiring.runtime),
     };
     let replica = workers::replica(node, timer, outlets, withdrawal, &wiring);
     Ok(Member {

@@ -40,6 +40,8 @@ pub(crate) struct Outlets {
     pub(crate) measure: Box<dyn Fn(Unmeasured) + Send>,
     pub(crate) cluster_changed: OnCluster,
     pub(crate) publish: Box<dyn FnMut(NodeStatus, Health) + Send>,
+    /// While this is set, housekeeping would compact revisions that the member is about to keep.
+    pub(crate) is_raising_history: Arc<AtomicBool>,
 }
 
 /// Runs the event loop until `stop` is set or the replica stops itself. `stop` is checked after each wake-up.
@@ -239,6 +241,7 @@ fn carry_out(effect: Effect, outlets: &Outlets) -> Option<End> {
         Effect::Install { staged, meta } => drop(outlets.apply.send(ApplyWork::Install { staged, meta })),
         Effect::InstallSettled(last) => drop(outlets.apply.send(ApplyWork::InstallSettled(last))),
         Effect::DropStaged(staged) => drop(outlets.apply.send(ApplyWork::DropStaged(staged))),
+        Effect::Housekeep { .. } if outlets.is_raising_history.load(Ordering::Acquire) => {}
         Effect::Housekeep { time_ms } => drop(outlets.apply.send(ApplyWork::Housekeep { time_ms })),
         Effect::WritesFailed { seqs, why } => outlets.pending.fail_writes(&seqs, why.into()),
         Effect::ReadsReady(ids) => outlets.pending.reads_ready(&ids),

@@ -3,15 +3,23 @@
 use std::time::Duration;
 
 use kvorum_api::core::Core;
+use kvorum_api::replica::handle::ReplicaHandle;
 
 const READY_POLL: Duration = Duration::from_millis(100);
 
-/// Waits until this member has the cluster's current state, and logs once.
-pub(crate) async fn run(core: Core) {
-    let handle = &core.handle;
+/// Waits until this member has the cluster's current state.
+pub(super) async fn wait_for_current_state(handle: &ReplicaHandle) {
     while !handle.is_ready() || handle.read_barrier(handle.deadline(None)).await.is_err() {
         tokio::time::sleep(READY_POLL).await;
     }
+}
+
+/// Logs once, when this member has the cluster's current state.
+pub(crate) async fn run(core: Core) {
+    // A raise logs its own outcome.
+    let is_raised = super::history::is_raised(&core.options);
+    let handle = &core.handle;
+    wait_for_current_state(handle).await;
     let settings = handle.state().cluster().settings;
     let (history, key_bytes_max) = (span(settings.history_ms), settings.key_bytes_max);
     let ignored = core.ignored_settings(&settings);
@@ -23,7 +31,7 @@ pub(crate) async fn run(core: Core) {
     } else {
         tracing::info!(%history, key_bytes_max, "using the settings of the cluster");
     }
-    if let Some(own) = ignored.history_ms.map(span) {
+    if let Some(own) = ignored.history_ms.filter(|_| !is_raised).map(span) {
         tracing::warn!(
             "ignored this member's history of {own}: the cluster's value, {history}, counts; run `kvorum settings set history \
              {own}`, or remove the member's setting"

@@ -68,6 +68,50 @@ async fn changes_reach_all_members_and_outlast_their_old_flags() {
 }
 
 #[tokio::test]
+async fn only_a_raised_flag_raises_the_history() {
+    const HOUR_MS: u64 = 3_600_000;
+    async fn restart(member: &mut Member, history: &str, logged: &str) -> Value {
+        member.kill().await;
+        std::fs::remove_file(&member.log).unwrap();
+        member.settings = vec![format!("--history={history}")];
+        member.start();
+        member.wait_for_log(logged).await;
+        values(member).await[0].clone()
+    }
+    let (raised, kept) = ("raised the history", "using the settings of the cluster");
+    let mut cluster = Cluster::start(1, &["--history=1ms"]).await;
+    let member = &mut cluster.members[0];
+    member.client().put("k", "v").await.unwrap();
+    let has_first_revision = async |member: &Member| {
+        let ran = try_run(&["get", "k", "--rev=1", "--endpoints", &member.client]).await;
+        !ran.stderr.contains("compacted")
+    };
+    let had_first_revision = has_first_revision(member).await;
+
+    // A new leader compacts at once.
+    assert_eq!(restart(member, "3h", raised).await, 3 * HOUR_MS);
+    assert_eq!(has_first_revision(member).await, had_first_revision);
+    let note = member.data_dir.join(".history");
+    eventually("the member notes its flag", PATIENCE, async || {
+        (std::fs::read_to_string(&note).unwrap() != "1").then_some(())
+    })
+    .await;
+
+    set(member, &["history", "1h", "--yes"]).await;
+    assert_eq!(
+        restart(member, "3h", "ignored this member's history").await,
+        HOUR_MS
+    );
+    assert_eq!(
+        restart(member, "2h", "ignored this member's history").await,
+        HOUR_MS
+    );
+    set(member, &["history", "9h"]).await;
+    assert_eq!(restart(member, "4h", kept).await, 9 * HOUR_MS);
+    assert_eq!(restart(member, "0", raised).await, 0);
+}
+
+#[tokio::test]
 async fn shorter_history_says_what_goes_and_needs_consent() {
     let cluster = Cluster::start(1, &["--history=0"]).await;
     let member = &cluster.members[0];
