@@ -3,7 +3,7 @@
 import { hasNoLeader, leadership, members } from "./cluster.js";
 import { CallError, call, failureOf, isStatusToken } from "./member.js";
 import { decode } from "./messages.js";
-import { endpoints, isReadOnly, state, update } from "./state.js";
+import { endpoints, isReadOnly, state, update, writesGoElsewhere } from "./state.js";
 
 /** @type {Set<{ base: string, controller: AbortController }>} */
 const runningReads = new Set();
@@ -13,6 +13,9 @@ const olderUntil = new Map();
 const OLDER_FOR = 30000;
 /** If no member answers, the failure that tells most is reported. */
 const TELLING = ["unreachable", "unsupported", "login", "unavailable"];
+
+/** The calls that would wait for the primary. Other sites show their own data, also while the primary is down. */
+const READS_OF_KEYS = ["list", "search", "usage", "moment", "versions", "changes"].map((name) => `kvorum/${name}`);
 
 /** The bases to try: members that follow the leader, then others that answer, then the rest. */
 function candidates() {
@@ -109,9 +112,10 @@ const DEADLINE = { "grpc-timeout": "8S" };
  */
 export async function read(path, json, shape, signal, metadata) {
   const headers = { ...DEADLINE, ...metadata };
+  const local = { ...headers, "kvorum-consistency": "local" };
   const options = hasNoLeader()
-    ? { json: { ...json, serializable: true }, headers: { ...headers, "kvorum-consistency": "local" } }
-    : { json, headers };
+    ? { json: { ...json, serializable: true }, headers: local }
+    : { json, headers: writesGoElsewhere() && READS_OF_KEYS.includes(path) ? local : headers };
   return decode(shape, await callAny(path, options, signal));
 }
 

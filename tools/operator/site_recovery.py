@@ -65,7 +65,7 @@ def rejoin_recovered_primary(world: World, replicated: frozenset[Write]) -> None
     # The snapshot is among the disks, because it becomes the last copy of the writes that the primary has lost.
     saved = world.new_path("disks", "standby-snapshot")
     saved.mkdir()
-    world.insist("snapshot", "save", str(saved / "snapshot"), "--format=etcd", at=[first])
+    world.insist("snapshot", "save", str(saved / "snapshot"), "--format=etcd", "--allow-stale", at=[first])
     if missing := absent(replicated, saved):
         raise Violation(f"after the recovery of its primary, the standby lacks {describe(missing)}")
 

@@ -69,5 +69,6 @@ export function writerNotice() {
   const [tone, role] = LABELS[site.role] ?? ["info", "not the primary"];
   return notice(tone || "info", html`
     <strong>This cluster is ${role === "standby" ? "a standby" : role}, and takes no writes.</strong>
-    ${" "}They go to site ${siteName(site.writer)}${urls.length ? ` at ${urls.join(", ")}` : ""}.`);
+    ${" "}They go to site ${siteName(site.writer)}${urls.length ? ` at ${urls.join(", ")}` : ""}.
+    ${" "}The keys shown here may be out of date.`);
 }

@@ -7,6 +7,7 @@ use std::io::Write;
 use bytes::Bytes;
 use kvorum_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use kvorum_proto::etcdserverpb::{RangeRequest, SnapshotRequest, StatusRequest, StatusResponse};
+use kvorum_proto::kvorum::v1::MomentRequest;
 use kvorum_proto::{SNAPSHOT_FORMAT, SNAPSHOT_LINEARIZABLE};
 use sha2::{Digest, Sha256};
 use tokio::time::Instant;
@@ -130,6 +131,8 @@ impl Client {
             ..Default::default()
         };
         let read = Call::new("/etcdserverpb.KV/Range", any_key);
+        // A learner refuses linearizable ranges.
+        let learner_read = Call::new("/kvorum.v1.Inspect/Moment", MomentRequest::default());
         let endpoints = &self.inner.endpoints;
         let round = endpoints.round();
         let patience = self.attempt_timeout();
@@ -146,13 +149,15 @@ impl Client {
             let (position, _) = endpoints.preferred();
             match self.read_once(&status, patience).await {
                 Ok(Reply::Answer(route, reported)) => {
-                    if let Ok(Reply::Answer(route, _)) = self.read_once(&read, patience).await {
+                    let reported = answer::<StatusResponse>(reported)?;
+                    let read = if reported.is_learner { &learner_read } else { &read };
+                    if let Ok(Reply::Answer(route, _)) = self.read_once(read, patience).await {
                         return Ok(Donor {
                             route,
                             unconfirmed_revision: None,
                         });
                     }
-                    let header = answer::<StatusResponse>(reported)?.header.unwrap_or_default();
+                    let header = reported.header.unwrap_or_default();
                     unconfirmed.push(Donor {
                         route,
                         unconfirmed_revision: Some(header.revision),

@@ -68,7 +68,7 @@ conditions! {
         alert: Some("KvorumMemberRefusing"),
         problem: "Files of {member} were deleted or replaced, so it no longer takes part in its cluster.",
         advice: "Save a snapshot from its endpoint to another disk, and find what changed the files. If other members have a quorum, replace this one. Otherwise restore the snapshot.",
-        command: "kvorum snapshot save FILE --endpoints ENDPOINT",
+        command: "kvorum snapshot save FILE --allow-stale --endpoints ENDPOINT",
         ..critical("files-lost")
     },
     /// Its store is damaged.

@@ -36,6 +36,9 @@ pub struct DiffArgs {
     until: Option<Moment>,
     #[command(flatten)]
     syntax: KeySyntax,
+    /// Read from the connected member without asking the others; may return old data
+    #[arg(long)]
+    serializable: bool,
     #[command(flatten)]
     pub client: ClientArgs,
 }
@@ -45,7 +48,9 @@ pub fn run(args: DiffArgs) -> Result<(), Failure> {
 }
 
 async fn execute(args: DiffArgs) -> Result<(), Failure> {
-    let (inspect, is_json) = (args.client.client(TIMEOUT)?.inspect(), args.client.json());
+    let client = args.client.client(TIMEOUT)?;
+    let inspect = client.inspect().serializable(args.serializable);
+    let is_json = args.client.json();
     let prefix = bytes(args.syntax.read(args.prefix)?);
     let mut resolver = Resolver::new(inspect.clone());
     let from = resolver.resolve("--since", args.since).await?;

@@ -64,6 +64,9 @@ pub struct HistoryArgs {
     all: bool,
     #[command(flatten)]
     syntax: KeySyntax,
+    /// Read from the connected member without asking the others; may return old data
+    #[arg(long, requires = "prefix", conflicts_with = "from")]
+    serializable: bool,
     #[command(flatten)]
     pub client: ClientArgs,
 }
@@ -81,7 +84,7 @@ pub(crate) async fn execute(args: HistoryArgs) -> Result<(), Failure> {
     let client = args.client.client(TIMEOUT)?;
     let shown = args.key.to_string_lossy().into_owned();
     let argument = args.syntax.read(args.key.clone())?;
-    let inspect = client.inspect();
+    let inspect = client.inspect().serializable(args.serializable);
     let (mut resolver, mut span) = (Resolver::new(inspect.clone()), Span::default());
     if let Some(since) = args.since {
         span.after = resolver.resolve("--since", since).await?.revision;
@@ -162,7 +165,8 @@ pub(crate) async fn execute(args: HistoryArgs) -> Result<(), Failure> {
 /// Prints the `undo` for a revision, unless the revision before it is compacted, or the server is etcd, which has no `undo`.
 async fn offer_undo(client: &Client, args: &HistoryArgs, key: &[u8], revision: i64) {
     let moment = Some(moment_request::Moment::Revision(revision - 1));
-    if !args.client.json() && client.inspect().moment(MomentRequest { moment }).await.is_ok() {
+    let inspect = client.inspect().serializable(args.serializable);
+    if !args.client.json() && inspect.moment(MomentRequest { moment }).await.is_ok() {
         print_undo(args, key, revision);
     }
 }

@@ -53,6 +53,9 @@ struct SaveArgs {
     /// Format of the file
     #[arg(long, value_enum, default_value_t = FileFormat::Kvorum)]
     format: FileFormat,
+    /// Succeed even if no member can confirm that the snapshot has all acknowledged writes
+    #[arg(long)]
+    allow_stale: bool,
     /// Read the data directory of a stopped member of kvorum or etcd, instead of asking a running member
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
@@ -146,21 +149,38 @@ async fn save(args: SaveArgs) -> Result<(), Failure> {
             args.client.json(),
         );
     }
-    if is_standard_output(path) {
+    let saved = if is_standard_output(path) {
         let mut out = standard_output()?;
-        let bytes = write(&args, &mut out).await?;
+        let saved = write(&args, &mut out).await?;
         out.end()?;
-        eprintln!("saved {bytes} bytes to standard output");
+        eprintln!("saved {} bytes to standard output", saved.bytes);
+        saved
+    } else {
+        let mut out = NewFile::at(path)?;
+        let saved = write(&args, &mut out).await?;
+        out.commit()?;
+        match args.client.json() {
+            true => println!("{}", serde_json::json!({ "bytes": saved.bytes })),
+            false => eprintln!("saved {} bytes to {}", saved.bytes, path.display()),
+        }
+        saved
+    };
+
+    // The file is kept in any case, because it may be the last copy of the data.
+    let Some(staleness) = saved.staleness else {
         return Ok(());
+    };
+    if !args.allow_stale {
+        return Err(Failure::error(staleness).advise("to accept this one, add --allow-stale"));
     }
-    let mut out = NewFile::at(path)?;
-    let bytes = write(&args, &mut out).await?;
-    out.commit()?;
-    match args.client.json() {
-        true => println!("{}", serde_json::json!({ "bytes": bytes })),
-        false => eprintln!("saved {bytes} bytes to {}", path.display()),
-    }
+    eprintln!("warning: {staleness}");
     Ok(())
+}
+
+struct Saved {
+    bytes: u64,
+    /// Why the snapshot may lack acknowledged writes.
+    staleness: Option<String>,
 }
 
 fn is_standard_output(path: &Path) -> bool {
@@ -216,14 +236,11 @@ pub(crate) fn of_backup(
         }
         moment
     };
-    eprintln!(
-        "saved {} with its own revisions; restore it with --bump-revision 1000000000 if clients have seen later ones",
-        point_text(&moment)
-    );
+    eprintln!("saved {} with its own revisions", point_text(&moment));
     Ok(())
 }
 
-async fn write(args: &SaveArgs, mut out: &mut dyn Write) -> Result<u64, Failure> {
+async fn write(args: &SaveArgs, mut out: &mut dyn Write) -> Result<Saved, Failure> {
     let Some(dir) = &args.data_dir else {
         let client = args.client.client(LONG_TIMEOUT)?;
         // No other login is possible at a member that has lost its files.
@@ -240,10 +257,10 @@ async fn write(args: &SaveArgs, mut out: &mut dyn Write) -> Result<u64, Failure>
             );
         }
         let saved = saved?;
-        if let Some(warning) = saved.warning() {
-            eprintln!("warning: {warning}");
-        }
-        return Ok(saved.bytes);
+        return Ok(Saved {
+            bytes: saved.bytes,
+            staleness: saved.warning(),
+        });
     };
     let format = args.format.into();
     let scratch = scratch_for(&args.file)?;
@@ -258,5 +275,8 @@ async fn write(args: &SaveArgs, mut out: &mut dyn Write) -> Result<u64, Failure>
     if args.store_only {
         eprintln!("{}", store_only_warning(saved.revision));
     }
-    Ok(saved.bytes)
+    Ok(Saved {
+        bytes: saved.bytes,
+        staleness: None,
+    })
 }

@@ -132,7 +132,7 @@ async fn confirm(planned: &SiteStatus, action: SiteAction, yes: bool) -> Result<
     let writer = site::writer(planned);
     let way_to_keep = match planned.role() {
         SiteRole::Fenced => "kvorum standby changes --export FILE",
-        _ => "kvorum snapshot save FILE",
+        _ => "kvorum snapshot save FILE --allow-stale",
     };
     let (cost, question) = match action {
         SiteAction::Rejoin => (

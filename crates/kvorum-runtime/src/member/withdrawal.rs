@@ -37,7 +37,7 @@ impl Withdrawal {
     pub(super) async fn run(&self, lost: &LostFile, stop: &AtomicBool) {
         let report = format!(
             "{lost} while this member ran, so it serves only its status and snapshots; it may hold the only copy of the \
-             data: run `kvorum snapshot save FILE` against it before you stop it"
+             data: run `kvorum snapshot save FILE --allow-stale` against it before you stop it"
         );
         tracing::error!("{report}");
         self.port.noted().set(Condition::FilesLost, [report]);

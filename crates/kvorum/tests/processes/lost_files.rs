@@ -24,7 +24,19 @@ async fn ask(member: &Member, words: &str) -> Ran {
 async fn check_snapshot(member: &Member, more: &[&str], keys: usize) {
     let file = member.log.with_extension("snapshot");
     let file = file.to_str().unwrap();
-    run(&[&["snapshot", "save", file, "--endpoints", &member.client], more].concat()).await;
+    run(&[
+        &[
+            "snapshot",
+            "save",
+            file,
+            "--allow-stale",
+            "--endpoints",
+            &member.client,
+        ],
+        more,
+    ]
+    .concat())
+    .await;
     let summary = run(&["snapshot", "status", file]).await;
     assert!(summary.contains(&format!(", {keys} key")), "{summary}");
 }

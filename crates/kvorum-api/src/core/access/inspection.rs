@@ -37,8 +37,8 @@ impl Inspection {
 }
 
 impl Core {
-    /// Runs `ask` on a blocking thread. Fails if the caller may read no key of `scope`. Waits for a read barrier first, unless the
-    /// caller accepts stale reads.
+    /// Runs `ask` on a blocking thread. Fails if the caller may read no key of `scope`. The state is current, unless the caller
+    /// accepts stale reads.
     pub async fn inspect<T: Send + 'static>(
         &self,
         context: &Context,
@@ -48,9 +48,7 @@ impl Core {
         let asked = &scope.ranges()[0];
         trace::note_key(&asked.key);
         self.require_token(context, Subject::Range(asked))?;
-        if !context.local {
-            self.barrier(context).await?;
-        }
+        self.await_current_state(context).await?;
         let mut readable = None;
         let check = |auth: &AuthState, caller: Option<&Caller>| {
             readable = Some(auth.readable(caller, &scope)?);
@@ -84,10 +82,17 @@ impl Core {
     ) -> Result<T, Status> {
         self.require_token(context, Subject::Nothing)?;
         self.require_user(context).await?;
+        self.await_current_state(context).await?;
+        Ok(ask(&self.inspector()?))
+    }
+
+    /// Waits for all acknowledged writes, in a standby for those of the primary, unless the caller accepts stale reads.
+    async fn await_current_state(&self, context: &Context) -> Result<(), Status> {
         if !context.local {
             self.barrier(context).await?;
+            self.source_barrier(context).await?;
         }
-        Ok(ask(&self.inspector()?))
+        Ok(())
     }
 
     fn inspector(&self) -> Result<Inspector, Status> {

@@ -3,6 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use kvorum_client::{Client, ErrorKind, Options, Update, WatchItem, WatchOptions, Watcher};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
@@ -197,15 +198,15 @@ async fn streams_notice_a_rebuilt_cluster_but_not_a_restart() {
 }
 
 #[tokio::test]
-async fn snapshot_comes_from_a_current_member_or_with_a_warning() {
+async fn snapshot_comes_from_a_current_member_or_the_command_fails() {
     let mut cluster = Cluster::start_with_short_timers(3, &[]).await;
     client(&cluster.endpoints(0)).put("old", "1").await.unwrap();
     cluster.converge().await;
     let file = cluster.dir.path().join("snapshot").display().to_string();
     let endpoints = cluster.endpoints(0).join(",");
-    let save = async |summary: &str| {
+    let save = async |summary: &str, code: i32| {
         let ran = try_run(&["snapshot", "save", &file, "--endpoints", &endpoints]).await;
-        assert_eq!(ran.code, Some(0), "{ran:?}");
+        assert_eq!(ran.code, Some(code), "{ran:?}");
         let status = try_run(&["snapshot", "status", &file]).await;
         assert!(status.stdout.contains(summary), "{status:?}");
         ran.stderr
@@ -216,10 +217,68 @@ async fn snapshot_comes_from_a_current_member_or_with_a_warning() {
     fs::rename(&stale.data_dir, stale.data_dir.with_extension("moved")).unwrap();
     stale.wait_for_log("while this member ran").await;
     cluster.members[1].client().put("new", "1").await.unwrap();
-    let said = save("revision 3, 2 keys").await;
+    let said = save("revision 3, 2 keys", 0).await;
     assert!(!said.contains("warning"), "{said}");
 
     cluster.members[2].kill().await;
-    let said = save("revision 3, 2 keys").await;
-    assert!(said.contains("warning: the snapshot has revision 3,"), "{said}");
+    let said = save("revision 3, 2 keys", 1).await;
+    assert!(said.contains("error: the snapshot has revision 3,"), "{said}");
+}
+
+#[tokio::test]
+async fn partitioned_standby_gives_old_data_only_on_request() {
+    let (_turn, dir) = (turn().await, scratch());
+    let (mut primary, standby) = primary_and_standby(dir.path()).await;
+    let reads = [
+        "ls --children",
+        "search key",
+        "tree",
+        "du",
+        "history --prefix k",
+        "diff --since 1",
+    ];
+    let file = dir.path().join("snapshot").display().to_string();
+    let save = format!("snapshot save {file}");
+    for words in reads.into_iter().chain([save.as_str()]) {
+        done(&standby, words).await;
+    }
+    fs::remove_file(&file).unwrap();
+
+    primary.kill().await;
+    let ask = async |words: &str| {
+        let options = ["--timeout=3s", "--endpoints", &standby.client];
+        try_run(&words.split(' ').chain(options).collect::<Vec<_>>()).await
+    };
+    let check_read = async |words: &str| {
+        ask(words).await.failed(5, &["standby"]);
+        let local = done(&standby, &format!("{words} --serializable")).await;
+        assert!(local.stdout.contains("key"), "{local:?}");
+    };
+    let check_snapshot = async {
+        ask(&save)
+            .await
+            .failed(1, &["may lack later writes", "--allow-stale"]);
+        let status = try_run(&["snapshot", "status", &file]).await;
+        assert!(status.stdout.contains("1 key"), "{status:?}");
+        let accepted = ask(&format!("{save} --allow-stale")).await;
+        assert_eq!(accepted.code, Some(0), "{accepted:?}");
+    };
+    let check_etcdctl = async {
+        let other = format!("{file}.etcd");
+        let ran = try_run(&[
+            "etcdctl",
+            "--endpoints",
+            &standby.client,
+            "snapshot",
+            "save",
+            &other,
+        ])
+        .await;
+        assert_eq!(ran.code, Some(0), "{ran:?}");
+    };
+    tokio::join!(
+        join_all(reads.into_iter().map(&check_read)),
+        check_snapshot,
+        check_etcdctl
+    );
 }
