@@ -114,11 +114,13 @@ pub async fn check_before_data(client: &Client) -> Result<(), Failure> {
     Err(failure.context(&format!("nothing was written; {FIRST_LINE_TAKEN}")))
 }
 
-/// Warns that a value is empty because standard input had nothing but the password.
-pub fn warn_if_no_value_follows(value: &[u8]) {
-    if value.is_empty() && IS_LOGIN_PIPED.load(Ordering::Relaxed) {
-        eprintln!("warning: the value is empty: {FIRST_LINE_TAKEN}, and nothing follows it; {SEPARATE_THEM}");
+/// Fails if the data is empty because standard input had nothing but the password.
+pub fn check_data_follows(data: &[u8]) -> Result<(), Failure> {
+    if data.is_empty() && IS_LOGIN_PIPED.load(Ordering::Relaxed) {
+        let message = format!("nothing was written: {FIRST_LINE_TAKEN}, and no value follows it");
+        return Err(Failure::usage(message).advise(SEPARATE_THEM));
     }
+    Ok(())
 }
 
 /// Like [`check_before_data`], before a child process inherits standard input. A password with nothing behind it needs no check.

@@ -36,6 +36,9 @@ pub(crate) struct CopyingArgs {
     /// Overwrite targets that exist
     #[arg(long)]
     force: bool,
+    /// Accept a prefix such as `app` that selects `apple/` as well as `app/`
+    #[arg(short, long)]
+    yes: bool,
     #[command(flatten)]
     syntax: KeySyntax,
     #[command(flatten)]
@@ -71,11 +74,10 @@ pub(crate) async fn execute(args: CopyingArgs, mode: Mode) -> Result<(), Failure
     renaming.check()?;
 
     let client = args.client.client(TIMEOUT)?;
+    if args.prefix && !args.yes {
+        neighbours::check(&client, &renaming.source).await?;
+    }
     let sources = read_sources(&client, &renaming).await?;
-    neighbours::warn(
-        &renaming.source,
-        sources.records.iter().map(|record| &record.key[..]),
-    );
     let targets = read_targets(&client, &renaming, &sources).await?;
     if let Some(leased) = sources
         .records

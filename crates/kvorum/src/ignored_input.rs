@@ -7,8 +7,6 @@ use crate::command::Command;
 /// The warning of a command into which people are likely to pipe something.
 pub struct Warning {
     advice: &'static str,
-    /// `put` has the argument `-`, which many programs read as standard input.
-    has_literal_dash: bool,
 }
 
 impl Warning {
@@ -25,22 +23,13 @@ impl Warning {
         if std::env::args_os().any(|arg| stdin::is_named_by(&arg)) {
             return None;
         }
-        let has_literal_dash =
-            matches!(command, Command::Put(_)) && std::env::args_os().any(|arg| arg == "-");
-        Some(Warning {
-            advice,
-            has_literal_dash,
-        })
+        Some(Warning { advice })
     }
 
     /// Call it after the command, when the writer of a pipe has had time to begin.
     pub fn print_if_due(&self) {
-        let is_due = match self.has_literal_dash {
-            true => stdin::has_unread_bytes() || stdin::is_pipe(),
-            // In `while read …; do kvorum put …; done`, the input is meant for the loop.
-            false => stdin::has_unread_bytes() && stdin::is_redirected_here(),
-        };
-        if is_due {
+        // In `while read …; do kvorum put …; done`, the input is meant for the loop.
+        if stdin::has_unread_bytes() && stdin::is_redirected_here() {
             eprintln!("warning: standard input was ignored; {}", self.advice);
         }
     }

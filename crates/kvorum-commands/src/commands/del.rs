@@ -4,19 +4,20 @@ mod portions;
 
 use std::ffi::OsString;
 
+use bytes::Bytes;
 use clap::Args;
 use kvorum_cli::advice;
 use kvorum_cli::escape::KeySyntax;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
 use kvorum_client::proto::etcd;
-use kvorum_client::{Client, ErrorKind};
+use kvorum_client::{Client, ErrorKind, prefix_range};
 use serde_json::json;
 
 use crate::inspect::guard;
 use crate::range::{RangeArgs, note_folder};
 use crate::record::{records, revision};
-use crate::{ClientArgs, LONG_TIMEOUT, Output, TIMEOUT, bytes, run_client};
+use crate::{ClientArgs, LONG_TIMEOUT, Output, TIMEOUT, bytes, neighbours, run_client};
 
 /// What a user must know before deleting in portions.
 const PORTIONS_WARNING: &str =
@@ -28,22 +29,50 @@ const PORTIONS_WARNING: &str =
 #[command(before_help = example(&["kvorum del --prefix app/"]))]
 pub struct DelArgs {
     /// Key
-    key: OsString,
+    #[arg(required_unless_present = "all")]
+    key: Option<OsString>,
     #[command(flatten)]
     range: RangeArgs,
+    /// Delete all keys of the store
+    #[arg(long, conflicts_with = "range_end")]
+    all: bool,
     /// Print the deleted records, too
     #[arg(long)]
     prev_kv: bool,
     /// Free a full disk: delete in portions that fit, and compact after each. This is not atomic, and discards the history of all keys
     #[arg(long, conflicts_with = "prev_kv")]
     in_portions: bool,
-    /// Do not ask before deleting a prefix. The command asks only if input and output are terminals
+    /// Do not ask on a terminal before deleting a prefix, and accept a prefix such as `app` that selects `apple/` as well as `app/`
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
     syntax: KeySyntax,
     #[command(flatten)]
     pub client: ClientArgs,
+}
+
+impl DelArgs {
+    /// The prefix to delete, if the arguments select one. An unset variable gives an empty key, so only `--all` selects the
+    /// whole store.
+    fn prefix(&self) -> Result<Option<Bytes>, Failure> {
+        let Some(key) = &self.key else {
+            return Ok(Some(Bytes::new()));
+        };
+        let key = bytes(self.syntax.read(key.clone())?);
+        let is_whole_store = key.is_empty() && self.range.is_range();
+        match (is_whole_store, self.all) {
+            (true, true) => Ok(Some(key)),
+            (true, false) => Err(Failure::usage(
+                "nothing was deleted: the key is empty, so it selects the whole store",
+            )
+            .advise("check the argument, or use `kvorum del --all`")),
+            (false, true) => Err(Failure::usage(
+                "nothing was deleted: --all selects the whole store, and takes no key",
+            )
+            .advise("to delete the keys that start with KEY, use --prefix instead")),
+            (false, false) => Ok(self.range.prefix.then_some(key)),
+        }
+    }
 }
 
 /// Deletes a key or a range.
@@ -53,12 +82,15 @@ pub fn run(args: DelArgs) -> Result<(), Failure> {
 
 pub(crate) async fn execute(args: DelArgs) -> Result<(), Failure> {
     let client = args.client.client(TIMEOUT)?;
-    let (key, range_end) = args.range.resolve_in(args.syntax, args.key.clone())?;
-    let prefix = args
-        .range
-        .prefix
-        .then_some(bytes(args.syntax.read(args.key.clone())?));
+    let prefix = args.prefix()?;
+    let (key, range_end) = match &prefix {
+        Some(prefix) => prefix_range(prefix),
+        None => args
+            .range
+            .resolve_in(args.syntax, args.key.clone().unwrap_or_default())?,
+    };
     if let Some(prefix) = prefix.as_ref().filter(|_| !args.yes) {
+        neighbours::check(&client, prefix).await?;
         guard::confirm_deletion(&client, prefix).await?;
     }
     let request = etcd::DeleteRangeRequest {
@@ -91,10 +123,10 @@ pub(crate) async fn execute(args: DelArgs) -> Result<(), Failure> {
         }
     }
     out.end()?;
-    if answer.deleted == 0 && !args.range.is_range() {
+    if answer.deleted == 0 && range_end.is_empty() {
         note_folder(&client, &key).await;
     }
-    if args.range.is_range() && guard::deserves_undo(answer.deleted) {
+    if !range_end.is_empty() && guard::deserves_undo(answer.deleted) {
         // A prefix that is wider than the range does no harm, because the undo covers only this revision.
         let prefix = prefix
             .as_deref()

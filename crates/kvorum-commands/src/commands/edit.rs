@@ -24,6 +24,7 @@ use tokio::process::Command;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::commands::put::put_if_revision;
+use crate::inspect::guard;
 use crate::range::note_folder;
 use crate::record::revision;
 use crate::{ClientArgs, Output, TIMEOUT, key, run_client};
@@ -43,6 +44,9 @@ whatever the editor saves.";
 pub struct EditArgs {
     /// Key; created if it does not exist
     key: OsString,
+    /// Save the text even if the value was JSON and the text is not
+    #[arg(long)]
+    allow_invalid_json: bool,
     #[command(flatten)]
     syntax: KeySyntax,
     #[command(flatten)]
@@ -73,7 +77,7 @@ async fn execute(args: EditArgs) -> Result<(), Failure> {
         )));
     }
 
-    let saved_at = edit(&client, &original).await?;
+    let saved_at = edit(&client, &original, args.allow_invalid_json).await?;
 
     let mut out = Output::start();
     match saved_at {
@@ -85,7 +89,11 @@ async fn execute(args: EditArgs) -> Result<(), Failure> {
 }
 
 /// Returns the revision of the write, or `None` if the user has changed nothing.
-async fn edit(client: &Client, original: &KeyValue) -> Result<Option<i64>, Failure> {
+async fn edit(
+    client: &Client,
+    original: &KeyValue,
+    allows_invalid_json: bool,
+) -> Result<Option<i64>, Failure> {
     let cannot_write = |error: io::Error| {
         Failure::error(format!(
             "cannot write a temporary file: {}; check TMPDIR",
@@ -102,14 +110,34 @@ async fn edit(client: &Client, original: &KeyValue) -> Result<Option<i64>, Failu
     let file = directory.path().join(&name);
     fs::write(&file, &original.value).map_err(cannot_write)?;
 
-    let outcome = match run_editor(&file).await {
-        Ok(()) => save(client, original, &file).await,
+    let outcome = match edit_until_valid(&original.value, &file, allows_invalid_json).await {
+        Ok(text) => save(client, original, text).await,
         Err(failure) => Err(failure),
     };
     if outcome.is_err() && file.exists() && !fs::read(&file).is_ok_and(|text| text == original.value) {
         eprintln!("your text is kept in {}", directory.keep().join(name).display());
     }
     outcome
+}
+
+/// Returns the new value. If that breaks the JSON of the `original`, a user at a terminal can correct it.
+async fn edit_until_valid(
+    original: &[u8],
+    file: &Path,
+    allows_invalid_json: bool,
+) -> Result<Vec<u8>, Failure> {
+    loop {
+        run_editor(file).await?;
+        let text = read_edited(original, file)?;
+        let Some(error) = new_json_error(original, &text).filter(|_| !allows_invalid_json) else {
+            return Ok(text);
+        };
+        let reason = format!("the value was JSON, and the new text is not: {error}");
+        if !guard::can_ask() || !guard::ask(&format!("{reason}\nEdit it again?")).await? {
+            let failure = Failure::usage(reason).context("nothing was written");
+            return Err(failure.advise("correct it, or add --allow-invalid-json"));
+        }
+    }
 }
 
 /// A safe name that ends like the key, because editors choose the syntax by the extension.
@@ -148,23 +176,27 @@ async fn run_editor(file: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn save(client: &Client, original: &KeyValue, file: &Path) -> Result<Option<i64>, Failure> {
+/// The text of the file, in the form of the `original`.
+fn read_edited(original: &[u8], file: &Path) -> Result<Vec<u8>, Failure> {
     let saved = fs::read(file).map_err(|error| {
         Failure::error(format!("cannot read {}: {}", file.display(), failure::os(&error)))
     })?;
     let edited =
         text::decode(saved.clone()).map_err(|why| Failure::error(format!("nothing was written: {why}")))?;
-    let text = form::restore(&String::from_utf8_lossy(&original.value), &edited).into_bytes();
+    let text = form::restore(&String::from_utf8_lossy(original), &edited).into_bytes();
     if saved.strip_suffix(b"\n") == Some(&text[..]) {
         eprintln!("the final newline is left out, because the value had none");
     } else if saved != text {
         eprintln!("the editor changed the line ends or the encoding; the value keeps its own");
     }
+    Ok(text)
+}
+
+async fn save(client: &Client, original: &KeyValue, text: Vec<u8>) -> Result<Option<i64>, Failure> {
     if text == original.value {
         return Ok(None);
     }
 
-    let json_error = new_json_error(&original.value, &text);
     let request = PutRequest {
         key: original.key.clone(),
         value: text.into(),
@@ -172,11 +204,6 @@ async fn save(client: &Client, original: &KeyValue, file: &Path) -> Result<Optio
         ..Default::default()
     };
     let answer = put_if_revision(client, request, original.mod_revision).await?;
-    if let Some(error) = json_error {
-        eprintln!(
-            "warning: the value was JSON, and the saved text is not: {error}; edit the key again to correct it"
-        );
-    }
     Ok(Some(revision(answer.header.as_ref())))
 }
 

@@ -1,6 +1,6 @@
 //! `put`: writes a key.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::io::{IsTerminal, Read};
 
 use bytes::Bytes;
@@ -9,14 +9,14 @@ use kvorum_cli::escape::{self, KeySyntax};
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
 use kvorum_cli::moment::parse_revision;
+use kvorum_cli::{password, stdin};
 use kvorum_client::proto::etcd::{self, request_op::Request, response_op::Response};
 use kvorum_client::{Client, Condition, Error, KeyValue, Op, Txn};
 use serde_json::json;
 
 use crate::commands::lease::{hex, parse_id, parse_ttl};
-use crate::inspect::guard;
 use crate::record::{Record, revision};
-use crate::{ClientArgs, Output, TIMEOUT, bytes, key, run_client};
+use crate::{ClientArgs, Output, TIMEOUT, bytes, is_dash, key, run_client};
 
 /// Maximum size of a value on standard input, in bytes. Servers accept far less by default.
 const STDIN_BYTES_MAX: u64 = 64 << 20;
@@ -28,7 +28,7 @@ const STDIN_BYTES_MAX: u64 = 64 << 20;
 pub struct PutArgs {
     /// Key
     key: OsString,
-    /// Value; read from standard input if omitted
+    /// Value; read from standard input if omitted. Write an empty value as `''`, and a dash as `-- -`
     value: Option<OsString>,
     /// Lease to attach the key to, as printed by `lease grant`. The key is deleted when the lease ends
     #[arg(long, value_name = "ID", value_parser = parse_id)]
@@ -59,14 +59,14 @@ pub fn run(args: PutArgs) -> Result<(), Failure> {
 pub(crate) async fn execute(args: PutArgs) -> Result<(), Failure> {
     let client = args.client.client(TIMEOUT)?;
     let key = key(args.syntax.read(args.key)?)?;
-    let reads_input = args.value.is_none();
     let value = match args.value {
-        Some(value) => bytes(value),
+        Some(value) => {
+            check_is_literal(&value)?;
+            bytes(value)
+        }
         None => {
-            kvorum_cli::password::check_before_data(&client).await?;
-            let value = stdin_value()?;
-            kvorum_cli::password::warn_if_no_value_follows(&value);
-            value
+            password::check_before_data(&client).await?;
+            stdin_value()?
         }
     };
     let granted = match args.ttl {
@@ -84,7 +84,6 @@ pub(crate) async fn execute(args: PutArgs) -> Result<(), Failure> {
         prev_kv: args.prev_kv,
         ..Default::default()
     };
-    let emptying = (reads_input && request.value.is_empty()).then(|| request.clone());
     let answer = match args.if_revision.or(args.if_absent.then_some(0)) {
         Some(expected) => put_if_revision(&client, request, expected).await,
         None => client.put_request(request).await.map_err(PutError::Request),
@@ -96,9 +95,6 @@ pub(crate) async fn execute(args: PutArgs) -> Result<(), Failure> {
         let _ = client.lease_revoke(granted.id).await;
     }
     let answer = answer?;
-    if let Some(request) = emptying {
-        warn_if_erased(&client, &args.client, &request, revision(answer.header.as_ref())).await;
-    }
     let mut out = Output::start();
     if args.client.json() {
         let prev_kv = answer.prev_kv.as_ref().map(Record::from);
@@ -120,34 +116,20 @@ pub(crate) async fn execute(args: PutArgs) -> Result<(), Failure> {
     out.end()
 }
 
-/// Empty input usually comes from a failed producer or an unset variable. The old value is read after the write, because
-/// `prev_kv` would fail the write of a user who may not read.
-async fn warn_if_erased(client: &Client, args: &ClientArgs, put: &etcd::PutRequest, revision: i64) {
-    let key = escape::key(&put.key);
-    let request = etcd::RangeRequest {
-        key: put.key.clone(),
-        revision: revision - 1,
-        ..Default::default()
-    };
-    let Ok(before) = client.range(request).await else {
-        eprintln!("warning: standard input was empty, so the value of `{key}` is now empty");
-        return;
-    };
-    if before.kvs.iter().all(|record| record.value.is_empty()) {
-        return;
+/// Refuses an argument by which other programs read standard input, unless it follows `--`.
+fn check_is_literal(value: &OsStr) -> Result<(), Failure> {
+    let is_piped = || stdin::is_redirected_here() && (stdin::is_pipe() || stdin::has_unread_bytes());
+    let means_input = is_dash(value) || (stdin::is_named_by(value) && is_piped());
+    // The parser drops the separator.
+    let mut after_separator = std::env::args_os().skip_while(|argument| argument != "--");
+    if !means_input || after_separator.any(|argument| argument == value) {
+        return Ok(());
     }
-    eprintln!("warning: standard input was empty, so the value of `{key}` was erased");
-    if let Some(undo) = guard::undo_of(client, &put.key, revision).await {
-        let undo = undo
-            .flag("--exact", true)
-            .flag("--include-leased", put.lease != 0);
-        // An expiry is a later change of the key, and `undo` restores no key whose lease has ended.
-        let deadline = match put.lease != 0 || before.kvs.iter().any(|record| record.lease != 0) {
-            true => "while the history is kept and the lease is alive",
-            false => "while the history is kept",
-        };
-        eprintln!("to get it back {deadline}: {}", undo.for_client(args));
-    }
+    let value = value.display();
+    let message = format!("nothing was written: the value `{value}` does not read standard input");
+    Err(Failure::usage(message).advise(format!(
+        "leave out the value to read the input, or end the command with `-- {value}` to store it literally"
+    )))
 }
 
 pub(crate) enum PutError {
@@ -233,6 +215,13 @@ fn stdin_value() -> Result<Bytes, Failure> {
         return Err(Failure::usage(
             "the value on standard input exceeds 64MiB, the maximum of this command",
         ));
+    }
+
+    // Empty input usually comes from a failed producer or an unset variable.
+    password::check_data_follows(&value)?;
+    if value.is_empty() {
+        let failure = Failure::usage("nothing was written: standard input is empty");
+        return Err(failure.advise("to store an empty value, use `kvorum put KEY ''`"));
     }
     Ok(value.into())
 }

@@ -27,7 +27,7 @@ use kvorum_client::proto::etcd::{self, request_op};
 use serde_json::json;
 
 use crate::record::{Answer, revision};
-use crate::{ClientArgs, Output, TIMEOUT, run_client};
+use crate::{ClientArgs, Output, TIMEOUT, neighbours, run_client};
 
 const SYNTAX: &str = r#"Sections, separated by blank lines or headed by their names:
   if:    TARGET(KEY) OP OPERAND      TARGET: value version create mod lease; OP: = != < >
@@ -41,6 +41,9 @@ Keys and values with spaces or special bytes are quoted: "a b", "tab\t", "\x00",
 #[command(before_help = example(&["printf 'if:\\n missing(k)\\nthen:\\n put k v\\n' | kvorum txn"]))]
 #[command(after_help = SYNTAX)]
 pub struct TxnArgs {
+    /// Accept the deletion of a prefix such as `app` that selects `apple/` as well as `app/`
+    #[arg(short, long)]
+    yes: bool,
     #[command(flatten)]
     pub client: ClientArgs,
 }
@@ -71,7 +74,13 @@ pub(crate) async fn execute(args: TxnArgs) -> Result<(), Failure> {
         return Err(Failure::usage("the transaction on standard input exceeds 16MiB"));
     }
     let text = decoded(bytes).map_err(Failure::usage)?;
-    let answer = client.txn(parse(&text).map_err(Failure::usage)?).await?;
+    let request = parse(&text).map_err(Failure::usage)?;
+    if !args.yes {
+        for prefix in deleted_prefixes(&request) {
+            neighbours::check(&client, prefix).await?;
+        }
+    }
+    let answer = client.txn(request).await?;
     let mut out = Output::start();
     let answers: Vec<Answer<'_>> = answer.responses.iter().map(Answer::from).collect();
     if args.client.json() {
@@ -84,6 +93,18 @@ pub(crate) async fn execute(args: TxnArgs) -> Result<(), Failure> {
         }
     }
     out.end()
+}
+
+fn deleted_prefixes(request: &etcd::TxnRequest) -> Vec<&Bytes> {
+    let operations = request.success.iter().chain(&request.failure);
+    operations
+        .filter_map(|operation| match &operation.request {
+            Some(request_op::Request::RequestDeleteRange(delete)) if !delete.range_end.is_empty() => {
+                Some(&delete.key)
+            }
+            _ => None,
+        })
+        .collect()
 }
 
 /// Entry point for `kvorum-fuzz`: whether `input` is a well-formed transaction.

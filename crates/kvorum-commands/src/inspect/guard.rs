@@ -76,22 +76,16 @@ pub fn deserves_undo(deleted: i64) -> bool {
 
 /// Says on standard error how to undo the deletion at `revision`, if the server can do that.
 pub async fn offer_undo(client: &Client, args: &ClientArgs, prefix: &[u8], revision: i64) {
-    if let Some(undo) = undo_of(client, prefix, revision).await {
+    let inspect = client.inspect();
+    let moment = Some(moment_request::Moment::Revision(revision - 1));
+    let found = tokio::time::timeout(OFFER_TIMEOUT, inspect.moment(MomentRequest { moment })).await;
+    if let Ok(Ok(_)) = found {
+        let undo = CommandLine::new("undo", &[prefix])
+            .option("--since", Some(revision - 1))
+            .option("--until", Some(revision));
         eprintln!(
             "to get the keys back while the history is kept: {}",
             undo.for_client(args)
         );
     }
-}
-
-/// The command that undoes the write at `revision`, if the server can do that.
-pub async fn undo_of(client: &Client, prefix: &[u8], revision: i64) -> Option<CommandLine> {
-    let inspect = client.inspect();
-    let moment = Some(moment_request::Moment::Revision(revision - 1));
-    let found = tokio::time::timeout(OFFER_TIMEOUT, inspect.moment(MomentRequest { moment })).await;
-    matches!(found, Ok(Ok(_))).then(|| {
-        CommandLine::new("undo", &[prefix])
-            .option("--since", Some(revision - 1))
-            .option("--until", Some(revision))
-    })
 }

@@ -26,25 +26,25 @@ use crate::cluster::Cluster;
 use crate::program::{Ran, binary, clean, free_port};
 
 /// A member, and a shell in which `kvorum` reaches it.
-struct Shell {
-    cluster: Cluster,
-    client: Client,
+pub struct Shell {
+    pub cluster: Cluster,
+    pub client: Client,
 }
 
 impl Shell {
-    async fn start(settings: &[&str]) -> Shell {
+    pub async fn start(settings: &[&str]) -> Shell {
         let mut cluster = Cluster::start(1, settings).await;
         cluster.wait_for_setup().await;
         let client = cluster.members[0].client();
         Shell { cluster, client }
     }
 
-    fn endpoint(&self) -> &str {
+    pub fn endpoint(&self) -> &str {
         &self.cluster.members[0].client
     }
 
     /// A line that begins with `kvorum`, as a real shell reads it: suggested commands must survive that.
-    fn command(&self, line: &str) -> Command {
+    pub fn command(&self, line: &str) -> Command {
         let arguments = line.strip_prefix("kvorum ").expect("the line runs kvorum");
         let mut command = Command::new("sh");
         command
@@ -59,22 +59,39 @@ impl Shell {
         command
     }
 
-    async fn try_run(&self, line: &str) -> Ran {
+    pub async fn try_run(&self, line: &str) -> Ran {
         Ran::of(self.command(line)).await
     }
 
-    async fn run(&self, line: &str) -> String {
+    pub async fn run(&self, line: &str) -> String {
         let ran = self.try_run(line).await;
         assert_eq!(ran.code, Some(0), "{line}: {ran:?}");
         ran.stdout
     }
 
-    async fn json(&self, line: &str) -> Value {
+    pub async fn json(&self, line: &str) -> Value {
         serde_json::from_str(&self.run(&format!("{line} -o json")).await).unwrap()
     }
 
+    /// Runs a line with `input` in a file as its standard input.
+    pub async fn try_run_with_input(&self, line: &str, input: &str) -> Ran {
+        let path = self.cluster.dir.path().join("input");
+        std::fs::write(&path, input).unwrap();
+        self.try_run(&format!("{line} < {}", path.display())).await
+    }
+
+    /// The values below a prefix in the order of their keys, with spaces between them.
+    pub async fn values(&self, prefix: &str) -> String {
+        let records = self.client.get_prefix(prefix).await.unwrap();
+        let values: Vec<_> = records
+            .iter()
+            .map(|record| String::from_utf8_lossy(&record.value))
+            .collect();
+        values.join(" ")
+    }
+
     /// Writes the keys, many in each revision. Returns the last revision.
-    async fn fill(&self, keys: impl IntoIterator<Item = impl AsRef<[u8]>>, value: &str) -> i64 {
+    pub async fn fill(&self, keys: impl IntoIterator<Item = impl AsRef<[u8]>>, value: &str) -> i64 {
         let put = |key: &[u8]| RequestOp {
             request: Some(Request::RequestPut(PutRequest {
                 key: key.to_vec().into(),

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use kvorum_cli::child::CREDENTIALS_VARIABLE;
 use kvorum_cli::escape;
 use kvorum_cli::failure::{Code, Failure};
-use kvorum_cli::text::{BYTE_ORDER_MARK, trimmed};
+use kvorum_cli::text::{BYTE_ORDER_MARK, counted, trimmed};
 use kvorum_client::KeyValue;
 
 use crate::neighbours;
@@ -51,9 +51,38 @@ pub(super) struct Layer {
 }
 
 impl Layer {
-    fn records_by_name(&self) -> Result<BTreeMap<String, &KeyValue>, Failure> {
+    /// The records that belong to the prefix, and warnings if the prefix looks wrong.
+    fn select(&self) -> (Vec<&KeyValue>, Vec<String>) {
+        let mut own = Vec::from_iter(&self.records);
+        let left_out = neighbours::remove_other_folders(&self.prefix, &mut own);
+
+        let prefix = escape::key(&self.prefix);
+        let mut warnings = Vec::new();
+        if own.is_empty() {
+            warnings.push(format!("no key has the prefix `{prefix}`"));
+        }
+        if let Some(key) = left_out.first() {
+            let keys = counted(left_out.len() as u64, "key");
+            let key = escape::key(key);
+            warnings.push(format!(
+                "ignoring {keys} in folders beside `{prefix}/`, such as `{key}`"
+            ));
+        }
+        if let Some(record) = own
+            .iter()
+            .find(|record| neighbours::is_neighbour(&self.prefix, &record.key))
+        {
+            let key = escape::key(&record.key);
+            warnings.push(format!(
+                "the prefix `{prefix}` does not end with a slash, so it also selects `{key}`"
+            ));
+        }
+        (own, warnings)
+    }
+
+    fn by_name<'a>(&self, own: Vec<&'a KeyValue>) -> Result<BTreeMap<String, &'a KeyValue>, Failure> {
         let mut records = BTreeMap::new();
-        for record in &self.records {
+        for record in own {
             let name = self.name(&record.key);
             if let Some(other) = records.insert(name.clone(), record) {
                 let [other, key] = [other, record].map(|record| escape::key(&record.key));
@@ -73,13 +102,6 @@ impl Layer {
             false => '_',
         };
         rest.iter().map(character).collect()
-    }
-
-    fn warning(&self) -> Option<String> {
-        match self.records.is_empty() {
-            true => Some(format!("no key has the prefix `{}`", escape::key(&self.prefix))),
-            false => neighbours::warning(&self.prefix, self.records.iter().map(|record| &record.key[..])),
-        }
     }
 }
 
@@ -101,8 +123,9 @@ impl Mapping {
         let mut records = BTreeMap::new();
         let mut warnings = BTreeSet::new();
         for layer in layers {
-            records.extend(layer.records_by_name()?);
-            warnings.extend(layer.warning());
+            let (own, of_layer) = layer.select();
+            records.extend(layer.by_name(own)?);
+            warnings.extend(of_layer);
         }
         if records.is_empty() {
             let message = Vec::from_iter(warnings).join(", and ");
@@ -228,14 +251,14 @@ mod tests {
     fn last_prefix_wins_and_suspicious_prefixes_cause_warnings() {
         let layers = [
             layer("z/", &["a", "b"], b"1"),
-            layer("app", &["/b", "le"], b"2"),
+            layer("app", &["/b", "le/c"], b"2"),
             layer("host/", &[], b""),
         ];
         let Environment { variables, warnings } = mapping().environment(&layers).unwrap();
-        assert_eq!(Vec::from_iter(variables.into_values()), ["1", "2", "2"]);
+        assert_eq!(Vec::from_iter(variables.into_values()), ["1", "2"]);
         let warnings = Vec::from_iter(warnings);
         assert!(
-            warnings[0].contains("`host/`") && warnings[1].contains("`apple`"),
+            warnings[0].contains("`apple/c`") && warnings[1].contains("`host/`"),
             "{warnings:?}"
         );
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use kvorum_client::{Condition, Op, Txn};
 
-use super::{Shell, suggested};
+use super::Shell;
 use crate::program::Ran;
 
 /// How often a command runs beside the concurrent writer.
@@ -19,22 +19,9 @@ async fn keys_are_edited_copied_and_moved() {
     put_writes_only_if_its_condition_holds(&shell).await;
     edit_saves_or_keeps_the_text(&shell, directory.path()).await;
     edit_prefers_visual_and_keeps_the_form(&shell).await;
-    put_offers_to_undo_what_empty_input_has_erased(&shell).await;
-    edit_warns_if_json_no_longer_parses(&shell, directory.path()).await;
     cp_and_mv_write_all_or_nothing(&shell).await;
-    neighbours_of_a_prefix_are_named(&shell).await;
     edit_loses_no_concurrent_update(&shell, directory.path()).await;
     mv_loses_no_concurrent_update(&shell).await;
-}
-
-/// The values below a prefix in the order of their keys, with spaces between them.
-async fn values(shell: &Shell, prefix: &str) -> String {
-    let records = shell.client.get_prefix(prefix).await.unwrap();
-    let values: Vec<_> = records
-        .iter()
-        .map(|record| String::from_utf8_lossy(&record.value))
-        .collect();
-    values.join(" ")
 }
 
 async fn edit(shell: &Shell, directory: &Path, key: &str, editor: &str) -> Ran {
@@ -53,49 +40,6 @@ fn kept_text(ran: &Ran) -> String {
         .lines()
         .find_map(|line| line.strip_prefix("your text is kept in "));
     std::fs::read_to_string(path.unwrap_or_else(|| panic!("{ran:?}"))).unwrap()
-}
-
-async fn put_offers_to_undo_what_empty_input_has_erased(shell: &Shell) {
-    for line in ["kvorum put erased", "kvorum put erased --ttl 1h"] {
-        shell.fill(["erased"], "good").await;
-        let ran = shell.try_run(line).await;
-        assert_eq!((ran.code, ran.stdout.as_str()), (Some(0), "OK\n"));
-        assert!(ran.stderr.contains("`erased` was erased"), "{ran:?}");
-        assert_eq!(
-            ran.stderr.contains("the lease"),
-            line.contains("--ttl"),
-            "{ran:?}"
-        );
-        assert_eq!(values(shell, "erased").await, "");
-        shell.run(&format!("{} --yes", suggested(&ran.stderr))).await;
-        assert_eq!(values(shell, "erased").await, "good");
-    }
-    for harmless in [
-        "kvorum put erased ''",
-        "kvorum put erased",
-        "kvorum put erased-not",
-    ] {
-        assert_eq!(shell.try_run(harmless).await.stderr, "");
-    }
-}
-
-async fn edit_warns_if_json_no_longer_parses(shell: &Shell, directory: &Path) {
-    for (before, after, warns) in [
-        ("[1]", "[1,]", true),
-        ("\u{feff} {}", "{", true),
-        ("[1]", "[2]", false),
-        ("[section]", "[other]", false),
-        ("80", "http", false),
-    ] {
-        shell.fill(["syntax"], before).await;
-        let ran = edit(shell, directory, "syntax", &format!("printf '{after}' >")).await;
-        assert_eq!(
-            (ran.code, ran.stderr.contains("was JSON")),
-            (Some(0), warns),
-            "{ran:?}"
-        );
-        assert!(values(shell, "syntax").await.ends_with(after));
-    }
 }
 
 async fn put_writes_only_if_its_condition_holds(shell: &Shell) {
@@ -133,7 +77,7 @@ async fn edit_saves_or_keeps_the_text(shell: &Shell, directory: &Path) {
         let refused = edit(shell, directory, "host", editor).await;
         refused.failed(1, &["nothing was written"]);
         assert_eq!(kept_text(&refused), "mine\n");
-        assert_eq!(values(shell, "host").await, "theirs");
+        assert_eq!(shell.values("host").await, "theirs");
     }
 }
 
@@ -145,15 +89,8 @@ async fn edit_prefers_visual_and_keeps_the_form(shell: &Shell) {
             .env("VISUAL", format!("printf '{saved}' >"))
             .env("EDITOR", "false");
         let ran = Ran::of(command).await;
-        assert_eq!(values(shell, "form").await, "b", "{saved}: {ran:?}");
+        assert_eq!(shell.values("form").await, "b", "{saved}: {ran:?}");
     }
-}
-
-async fn neighbours_of_a_prefix_are_named(shell: &Shell) {
-    shell.fill(["app/port", "app2/port"], "v").await;
-    assert_eq!(shell.try_run("kvorum cp --prefix app/ copy/").await.stderr, "");
-    let moved = shell.try_run("kvorum mv --prefix app moved").await;
-    assert!(moved.stderr.contains("also selects `app2/port`"), "{moved:?}");
 }
 
 async fn cp_and_mv_write_all_or_nothing(shell: &Shell) {
@@ -184,12 +121,12 @@ async fn cp_and_mv_write_all_or_nothing(shell: &Shell) {
 
     let copied = shell.json("kvorum cp --prefix a/ b/ --force").await;
     assert_eq!(copied["revision"], revision + 1);
-    assert_eq!(values(shell, "a/").await, "a a");
-    assert_eq!(values(shell, "b/").await, "a a b");
+    assert_eq!(shell.values("a/").await, "a a");
+    assert_eq!(shell.values("b/").await, "a a b");
 
     shell.run("kvorum mv many/1 single").await;
     assert_eq!(shell.json("kvorum mv --prefix many/ c/").await["keys"], 126);
-    assert_eq!(values(shell, "many/").await, "");
+    assert_eq!(shell.values("many/").await, "");
 }
 
 /// Runs `commands` while a writer appends `w` to random keys by compare-and-swap. Returns the number of appends.
@@ -236,7 +173,7 @@ async fn edit_loses_no_concurrent_update(shell: &Shell, directory: &Path) {
     };
     let appends = beside_writer(shell, &["shared"], edits).await;
 
-    let value = values(shell, "shared").await;
+    let value = shell.values("shared").await;
     assert_eq!(value.matches('w').count(), appends);
     assert_eq!(value.matches('e').count(), saved);
 }
@@ -259,7 +196,7 @@ async fn mv_loses_no_concurrent_update(shell: &Shell) {
         appends += beside_writer(shell, &keys, moving).await;
     }
 
-    let all = values(shell, "race/").await;
+    let all = shell.values("race/").await;
     assert_eq!(all.matches('w').count(), appends);
     assert_eq!(all.matches('m').count(), ROUNDS);
 }

@@ -128,7 +128,7 @@ async fn backup_brings_back_a_key_and_is_a_source_of_restore() {
     };
     let good = shell.fill(["a/k", "b/k", "c/k"], "v").await;
     wait_for_backup(good).await;
-    shell.run("kvorum del --prefix ''").await;
+    shell.run("kvorum del --all").await;
     let last = shell.fill(["later"], "v").await;
     wait_for_backup(last).await;
     shell.client.compact(last, false).await.unwrap();

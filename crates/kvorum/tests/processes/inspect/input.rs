@@ -12,8 +12,6 @@ async fn nothing_is_hidden_dropped_or_misread() {
     doubtful_input_gets_a_warning(&shell).await;
     large_deletion_prints_its_undo(&shell).await;
     history_prints_its_undo(&shell).await;
-    leases_are_not_lost_in_silence(&shell).await;
-    records_without_values_get_a_warning(&shell).await;
     data_is_not_taken_as_a_password(&shell, 2).await;
 
     // This turns authentication on.
@@ -58,8 +56,7 @@ fn file(shell: &Shell, name: &str, content: &str) -> String {
 }
 
 async fn with_input(shell: &Shell, line: &str, input: &str) -> Ran {
-    let path = file(shell, "input", input);
-    shell.try_run(&format!("kvorum {line} < {path}")).await
+    shell.try_run_with_input(&format!("kvorum {line}"), input).await
 }
 
 async fn late_changes_of_a_value_are_shown(shell: &Shell) {
@@ -78,7 +75,6 @@ async fn late_changes_of_a_value_are_shown(shell: &Shell) {
 async fn doubtful_input_gets_a_warning(shell: &Shell) {
     shell.run("kvorum role add old").await;
     for (line, warning) in [
-        ("put k -", "standard input was ignored"),
         #[cfg(target_os = "linux")]
         ("put k v", "standard input was ignored"),
         ("diff k --since 1M", "means minutes"),
@@ -113,48 +109,6 @@ async fn history_prints_its_undo(shell: &Shell) {
     }
 }
 
-async fn leases_are_not_lost_in_silence(shell: &Shell) {
-    shell.fill(["e/port"], "v").await;
-    shell.run("kvorum put e/lock v --ttl 1h").await;
-    let permanent = shell.run("kvorum export --prefix e/ --skip-leased").await;
-    assert_eq!(permanent, "{\"key\":\"e/port\",\"value\":\"v\"}\n");
-    let exported = shell.try_run("kvorum export --prefix e/").await;
-    assert!(exported.stderr.contains("1 key with a lease"), "{exported:?}");
-
-    let response = shell.run("kvorum get --prefix e/ -o json").await;
-    for (flag, input, words, keeps_lease) in [
-        (
-            "--dry-run",
-            &exported.stdout,
-            "overwrites 1 key with a lease",
-            true,
-        ),
-        ("--skip-leased", &exported.stdout, "imported 1 record", true),
-        ("", &exported.stdout, "overwrites 1 key with a lease", false),
-        (
-            "--include-leased",
-            &response,
-            "warning: the file has 1 key",
-            false,
-        ),
-    ] {
-        let ran = with_input(shell, &format!("import - {flag}"), input).await;
-        assert!(ran.stderr.contains(words), "{flag}: {ran:?}");
-        let lock = shell.client.get("e/lock").await.unwrap().unwrap();
-        assert_eq!(lock.lease != 0, keeps_lease, "{flag}");
-    }
-}
-
-async fn records_without_values_get_a_warning(shell: &Shell) {
-    shell.fill(["a"], "v").await;
-    let keys_only = r#"{"header":{},"kvs":[{"key":"YQ=="}]}"#;
-    // The last import finds the value empty already.
-    for (flag, warns) in [("--dry-run", true), ("", true), ("", false)] {
-        let ran = with_input(shell, &format!("import - {flag}"), keys_only).await;
-        assert_eq!(ran.stderr.contains("`a` has no value"), warns, "{ran:?}");
-    }
-}
-
 async fn data_is_not_taken_as_a_password(shell: &Shell, code: i32) {
     for line in ["put piped", "txn", "import -"] {
         let ran = with_input(shell, &format!("{line} --user root"), "a: 1\nb: 2\n").await;
@@ -170,7 +124,7 @@ async fn data_is_not_taken_as_a_password(shell: &Shell, code: i32) {
 
 async fn valid_password_may_precede_the_data(shell: &Shell) {
     let ran = with_input(shell, "put piped --user root", "secret\n").await;
-    assert!(ran.stderr.contains("the value is empty"), "{ran:?}");
+    ran.failed(2, &["taken as the password", "no value follows"]);
 
     let input = "secret\na: 1\n";
     with_input(shell, "put piped --user root", input).await;
