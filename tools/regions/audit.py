@@ -184,7 +184,7 @@ class Audit:
 
     def _export(self, site: Site) -> list[Change]:
         path = self.world.root / f"export-{time.time_ns()}.jsonl"
-        listing = site.insist("standby", "changes", f"--export={path}", "--output=json").stdout
+        listing = site.insist("standby", "changes", f"--export={path}", "--include-leased", "--output=json").stdout
         rows = [json.loads(line) for line in listing.splitlines()]
         records = [json.loads(line) for line in path.read_text().splitlines()]
         if sorted(row["key"] for row in records) != sorted(row["key"] for row in rows if not row["deleted"]):

@@ -18,6 +18,7 @@ use serde_json::json;
 
 use crate::Running;
 use crate::folder::{NewFolder, check_prefix};
+use crate::leased::LeaseFilter;
 use crate::record::ExportLine;
 
 /// Export records as JSON lines, or as the files of a folder
@@ -25,7 +26,7 @@ use crate::record::ExportLine;
 #[command(before_help = example(&["kvorum export records.jsonl", "kvorum export --prefix app/ app.jsonl", "kvorum export --prefix app/ config/"]))]
 #[command(after_help = moment::HELP)]
 pub struct ExportArgs {
-    /// File, pipe or device to write, or `-` for standard output. A file appears when it is complete. A new or empty folder, with a slash at its end, gets one file for each key without a lease
+    /// File, pipe or device to write, or `-` for standard output. A file appears when it is complete. A new or empty folder, with a slash at its end, gets one file for each key
     #[arg(default_value = "-")]
     file: OsString,
     /// Prefix of the keys
@@ -37,8 +38,11 @@ pub struct ExportArgs {
     /// Time or revision to read at
     #[arg(long, value_name = "MOMENT", value_parser = moment::parse, conflicts_with = "rev")]
     at: Option<Moment>,
-    /// Leave out keys that have a lease, such as locks. An import would make them permanent
+    /// Also export keys that have a lease, such as locks. An import makes them permanent
     #[arg(long)]
+    include_leased: bool,
+    /// Names the default
+    #[arg(long, hide = true, conflicts_with = "include_leased")]
     skip_leased: bool,
     #[command(flatten)]
     syntax: KeySyntax,
@@ -55,14 +59,12 @@ struct Selection {
     prefix: Vec<u8>,
     revision: i64,
     serializable: bool,
-    skip_leased: bool,
+    includes_leased: bool,
 }
 
-#[derive(Default)]
 struct Exported {
     records: u64,
-    /// The number of keys with a lease, whether they were written or not.
-    leased: u64,
+    leases: LeaseFilter,
     revision: i64,
 }
 
@@ -83,12 +85,12 @@ async fn export(args: ExportArgs) -> Result<(), Failure> {
         .into_encoded_bytes();
     let inspect = client.inspect().serializable(args.serializable);
     let revision = revision_at(inspect, args.at).await?.unwrap_or(args.rev);
-    let mut selection = Selection {
+    let selection = Selection {
         client,
         prefix,
         revision,
         serializable: args.serializable,
-        skip_leased: args.skip_leased,
+        includes_leased: args.include_leased,
     };
 
     let path = Path::new(&args.file);
@@ -97,7 +99,7 @@ async fn export(args: ExportArgs) -> Result<(), Failure> {
         let is_terminal = std::io::stdout().is_terminal();
         let exported = read(&selection, |record| write_line(&mut out, record, is_terminal)).await?;
         out.flush()?;
-        report_leased(&selection, &exported);
+        exported.leases.report();
         return Ok(());
     }
 
@@ -107,13 +109,11 @@ async fn export(args: ExportArgs) -> Result<(), Failure> {
             let failure = Failure::error(format!("cannot write {}: it names a directory", path.display()));
             return Err(failure.advise("name a file, or select the keys for this folder with --prefix"));
         }
-        // With a file, `apply` would bring a leased key back for good once its lease has ended.
-        selection.skip_leased = true;
         write_folder(&selection, path).await?
     } else {
         write_file(&selection, path).await?
     };
-    report_leased(&selection, &exported);
+    exported.leases.report();
     let Exported {
         records, revision, ..
     } = exported;
@@ -151,18 +151,6 @@ async fn write_folder(selection: &Selection, path: &Path) -> Result<Exported, Fa
     Ok(exported)
 }
 
-fn report_leased(selection: &Selection, exported: &Exported) {
-    let keys = counted(exported.leased, "key");
-    match exported.leased {
-        0 => {}
-        _ if selection.skip_leased => eprintln!("skipped {keys} with a lease"),
-        _ => eprintln!(
-            "warning: exported {keys} with a lease; an import makes such keys permanent, so a lock would be held for \
-             ever (--skip-leased leaves them out)"
-        ),
-    }
-}
-
 /// Passes each record to `write`.
 async fn read(
     selection: &Selection,
@@ -178,7 +166,11 @@ async fn read(
     let mut export = client.export(range.clone(), revision, serializable);
     // The parts that a restricted user may read, once the whole range has been refused.
     let mut later_parts: Option<std::vec::IntoIter<_>> = None;
-    let mut exported = Exported::default();
+    let mut exported = Exported {
+        records: 0,
+        leases: LeaseFilter::new(selection.includes_leased),
+        revision,
+    };
     loop {
         let chunk = match export.next().await {
             Ok(Some(chunk)) => chunk,
@@ -202,8 +194,7 @@ async fn read(
             Err(error) => return Err(revision_failure(client, revision, error).await),
         };
         for record in &chunk {
-            exported.leased += u64::from(record.lease != 0);
-            if record.lease == 0 || !selection.skip_leased {
+            if exported.leases.admits(record.lease != 0) {
                 write(record)?;
                 exported.records += 1;
             }

@@ -23,6 +23,7 @@ pub use self::listing::{Listing, SkipReason};
 pub(crate) use self::new_folder::NewFolder;
 pub use self::placeholder::Placeholder;
 pub use self::plan::{Change, Plan, PlanOptions};
+pub use self::repositories::Git;
 
 /// No member accepts a write of this size, whatever its settings.
 pub const WRITE_BYTES_CEILING: usize = 16 << 20;

@@ -16,6 +16,7 @@ extern crate kvorum_cli;
 pub mod export;
 pub mod folder;
 pub mod import;
+pub mod leased;
 pub mod record;
 pub mod rehearsal;
 

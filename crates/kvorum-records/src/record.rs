@@ -67,7 +67,7 @@ pub fn parse_line(line: &[u8]) -> Result<(Bytes, Bytes), String> {
 /// How the fields `key` and `value` of a response are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Encoding {
-    /// As in an export, by `kvorum get`.
+    /// As in an export, by `kvorum get` and `/v1`.
     Text,
     /// By etcdctl, which leaves out an empty value.
     Base64,

@@ -12,7 +12,7 @@ use clap::Args;
 use kvorum_cli::escape::{self, KeySyntax};
 use kvorum_cli::failure::{Code, Failure};
 use kvorum_cli::help::example;
-use kvorum_records::folder::{Listing, Plan, PlanOptions, check_prefix};
+use kvorum_records::folder::{Git, Listing, Plan, PlanOptions, check_prefix};
 
 use self::report::Report;
 use self::writer::{PlanWriter, RevisionSpan};
@@ -58,6 +58,12 @@ pub struct ApplyArgs {
     /// Also store unmerged files, and files on which their git filter has not run, such as pointers of Git LFS
     #[arg(long)]
     allow_placeholders: bool,
+    /// Do not ask git. With --prune, this also deletes the keys of tracked files that are not checked out
+    #[arg(long)]
+    no_git: bool,
+    /// Print the old and new values even if the output is not a terminal
+    #[arg(long)]
+    show_values: bool,
     #[command(flatten)]
     syntax: KeySyntax,
     #[command(flatten)]
@@ -78,7 +84,8 @@ async fn execute(args: ApplyArgs) -> Result<(), Failure> {
     };
     let plan = Plan::make(client.clone(), listing, prefix.clone(), options).await?;
     check_placeholders(&args, &plan)?;
-    let report = Report::begin(&plan, args.client.json())?;
+    check_deletions(&args, &plan)?;
+    let report = Report::begin(&plan, args.client.json(), args.show_values)?;
 
     let mut writer = PlanWriter::new(client, args.dry_run);
     let outcome = if plan.changes.is_empty() {
@@ -116,7 +123,8 @@ fn list_files(args: &ApplyArgs, prefix: &[u8]) -> Result<Listing, Failure> {
         return Err(failure.advise("give a prefix, such as --prefix app/"));
     }
 
-    let listing = Listing::of(&args.folder)?;
+    let git = if args.no_git { Git::Unused } else { Git::Asked };
+    let listing = Listing::of(&args.folder, git)?;
     report::print_skipped(listing.skipped.iter());
     if listing.is_empty() {
         let message = format!("{} has no files to apply", args.folder.display());
@@ -147,6 +155,21 @@ fn check_placeholders(args: &ApplyArgs, plan: &Plan) -> Result<(), Failure> {
     }
     let failure = Failure::error(message).context("nothing was written");
     Err(failure.advise("to store such files as they are, add --allow-placeholders"))
+}
+
+/// Refuses to delete a key whose file git may track. `--check` deletes nothing.
+fn check_deletions(args: &ApplyArgs, plan: &Plan) -> Result<(), Failure> {
+    let Some(key) = plan.deletions_without_git.first().filter(|_| !args.check) else {
+        return Ok(());
+    };
+    let message = format!(
+        "nothing was written: cannot ask git whether the file of `{}` is deleted or only not checked out",
+        escape::key(key)
+    );
+    Err(Failure::usage(message).advise(format!(
+        "make `git status` work in the folder, or add --no-git to delete {} without a file",
+        count(plan.deletions_without_git.len() as u64, "key")
+    )))
 }
 
 async fn write(writer: &mut PlanWriter, plan: &Plan, may_split: bool) -> Result<(), Failure> {

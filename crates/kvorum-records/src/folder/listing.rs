@@ -8,7 +8,7 @@ use std::{fmt, fs};
 
 use kvorum_cli::failure::Failure;
 
-use super::repositories::Repositories;
+use super::repositories::{Git, Repositories};
 use super::volume::Volume;
 use super::{Placeholder, cannot_read, entries, is_editor_leftover, is_reserved, names, parents};
 
@@ -54,7 +54,7 @@ struct Pending {
 }
 
 impl Listing {
-    pub fn of(folder: &Path) -> Result<Self, Failure> {
+    pub fn of(folder: &Path, git: Git) -> Result<Self, Failure> {
         let root = fs::canonicalize(folder).map_err(|error| cannot_read(folder, &error))?;
         if !root.is_dir() {
             let failure = Failure::usage(format!("{} is not a folder", folder.display()));
@@ -65,7 +65,7 @@ impl Listing {
         let mut listing = Listing {
             files: BTreeMap::new(),
             skipped: BTreeMap::new(),
-            repositories: Repositories::around(&root)?,
+            repositories: Repositories::around(&root, git)?,
         };
         let links = listing.walk(root)?;
         listing.add_links(links);
@@ -230,7 +230,7 @@ mod tests {
             ("app/tls/private.key", ""),
             ("app/tls/public.key", ""),
         ]);
-        let mut listing = Listing::of(&repository.path().join("app")).unwrap();
+        let mut listing = Listing::of(&repository.path().join("app"), Git::Asked).unwrap();
 
         assert_eq!(paths(&listing), [".hidden", "port", "tls/public.key"]);
         for path in ["absent/a.key", "local/absent", "tls/.git/HEAD", ".gitignore"] {
@@ -248,7 +248,7 @@ mod tests {
         for rules in [text.as_bytes(), utf16.as_slice()] {
             let folder = folder_with(&[("secret", "")]);
             fs::write(folder.path().join(".gitignore"), rules).unwrap();
-            assert!(Listing::of(folder.path()).unwrap().is_empty());
+            assert!(Listing::of(folder.path(), Git::Asked).unwrap().is_empty());
         }
     }
 
@@ -258,7 +258,7 @@ mod tests {
         let others = ["#channel", "a~/b", "movie.swf", "port"];
         let files: Vec<_> = leftovers.iter().chain(&others).map(|path| (*path, "")).collect();
         let folder = folder_with(&files);
-        let mut listing = Listing::of(folder.path()).unwrap();
+        let mut listing = Listing::of(folder.path(), Git::Asked).unwrap();
 
         assert_eq!(paths(&listing), others);
         for path in leftovers {
@@ -279,11 +279,11 @@ mod tests {
             symlink(target, folder.join(link)).unwrap();
         }
         assert_eq!(
-            paths(&Listing::of(&folder).unwrap()),
+            paths(&Listing::of(&folder, Git::Asked).unwrap()),
             ["db/host", "mounted", "port"]
         );
         assert_eq!(
-            paths(&Listing::of(outer.path()).unwrap()),
+            paths(&Listing::of(outer.path(), Git::Asked).unwrap()),
             ["app/db/host", "app/mounted", "app/port"]
         );
 
@@ -314,7 +314,7 @@ mod tests {
         ] {
             symlink(target, folder.join(link)).unwrap();
         }
-        let mut listing = Listing::of(&folder).unwrap();
+        let mut listing = Listing::of(&folder, Git::Asked).unwrap();
 
         assert_eq!(paths(&listing), ["alias", "port"]);
         for path in ["away", "up/other", "leak", "loop"] {

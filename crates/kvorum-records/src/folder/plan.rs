@@ -44,6 +44,8 @@ pub struct Plan {
     pub leased: Vec<Bytes>,
     /// The keys whose new values are not the real content of their files.
     pub placeholders: Vec<(Bytes, Placeholder)>,
+    /// The deleted keys whose files may only not be checked out, because git has failed.
+    pub deletions_without_git: Vec<Bytes>,
 }
 
 impl Plan {
@@ -88,7 +90,12 @@ async fn compare(
             match listing.files.remove(path) {
                 Some(file) => plan.add_key_with_file(record, read(&file, options.trims, &mut buffer)?),
                 None if record.lease != 0 || listing.skips(path)? => {}
-                None if options.prunes => plan.replace(record, None),
+                None if options.prunes => {
+                    if listing.repositories.has_failed_for(path) {
+                        plan.deletions_without_git.push(record.key.clone());
+                    }
+                    plan.replace(record, None);
+                }
                 None => plan.without_file += 1,
             }
         }

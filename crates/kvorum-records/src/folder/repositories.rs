@@ -11,16 +11,27 @@ use super::git::{IgnoreCheck, Tracked, WorkTree};
 use super::ignored::{IgnoreRules, RuleFiles};
 use super::{Placeholder, as_path, parents};
 
+/// Whether git is asked about the repositories of a folder.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub enum Git {
+    #[default]
+    Asked,
+    Unused,
+}
+
 enum Repository {
     Open(WorkTree),
-    /// git is missing, refuses the folder, or ignores all of it.
+    /// git has failed, is unused, or ignores the whole folder.
     Unavailable {
+        /// git is missing, or refuses the folder.
+        has_failed: bool,
         has_submodules: bool,
     },
 }
 
 #[derive(Default)]
 pub struct Repositories {
+    git: Git,
     /// Each key is the path of a subfolder with a final slash, or empty for the repository around the folder.
     by_prefix: BTreeMap<Vec<u8>, Repository>,
     rules: IgnoreRules,
@@ -30,10 +41,13 @@ pub struct Repositories {
 
 impl Repositories {
     /// Begins with the repository around the canonical path `root`.
-    pub fn around(root: &Path) -> Result<Self, Failure> {
-        let mut all = Repositories::default();
+    pub fn around(root: &Path, git: Git) -> Result<Self, Failure> {
+        let mut all = Repositories {
+            git,
+            ..Repositories::default()
+        };
         if let Some(top) = root.ancestors().find(|folder| folder.join(".git").exists()) {
-            all.by_prefix.insert(Vec::new(), Repository::open(root, top));
+            all.by_prefix.insert(Vec::new(), Repository::open(root, top, git));
         }
         all.rules = IgnoreRules::of_folder(root, all.rule_files(b""))?;
         Ok(all)
@@ -44,7 +58,7 @@ impl Repositories {
         let prefix = [path, b"/"].concat();
         if location.join(".git").exists() {
             self.by_prefix
-                .insert(prefix.clone(), Repository::open(location, location));
+                .insert(prefix.clone(), Repository::open(location, location, self.git));
         }
         self.rules.enter(path, location, self.rule_files(&prefix))
     }
@@ -58,6 +72,14 @@ impl Repositories {
 
     pub fn tracks(&self, path: &[u8]) -> bool {
         work_tree(&self.by_prefix, path).is_some_and(|(tree, rest)| tree.tracked.contains_key(rest))
+    }
+
+    /// Whether the path is in a repository about which git has failed to answer.
+    pub fn has_failed_for(&self, path: &[u8]) -> bool {
+        matches!(
+            innermost(&self.by_prefix, path),
+            Some((Repository::Unavailable { has_failed: true, .. }, _))
+        )
     }
 
     pub fn tracks_despite_rule(&self, path: &[u8]) -> bool {
@@ -114,7 +136,7 @@ impl Repositories {
                     && (!location.join(".git").exists() || is_empty())
             }
             // A checkout creates no other empty folders.
-            Some((Repository::Unavailable { has_submodules }, _)) => *has_submodules && is_empty(),
+            Some((Repository::Unavailable { has_submodules, .. }, _)) => *has_submodules && is_empty(),
             None => false,
         }
     }
@@ -146,7 +168,14 @@ impl Repositories {
 
 impl Repository {
     /// Opens `folder`, which is in the work tree that begins at `top`.
-    fn open(folder: &Path, top: &Path) -> Self {
+    fn open(folder: &Path, top: &Path, git: Git) -> Self {
+        let has_submodules = top.join(".gitmodules").exists();
+        if git == Git::Unused {
+            return Repository::Unavailable {
+                has_failed: false,
+                has_submodules,
+            };
+        }
         let shown = folder.display();
         match WorkTree::open(folder) {
             // The user has named this folder, so its files are meant although they are not for git.
@@ -155,6 +184,7 @@ impl Repository {
                     "git ignores the folder {shown}, so only the ignore rules for the paths in it apply"
                 );
                 Repository::Unavailable {
+                    has_failed: false,
                     has_submodules: false,
                 }
             }
@@ -165,7 +195,8 @@ impl Repository {
                      tell which files are tracked, not checked out, unmerged or in need of a filter"
                 );
                 Repository::Unavailable {
-                    has_submodules: top.join(".gitmodules").exists(),
+                    has_failed: true,
+                    has_submodules,
                 }
             }
         }

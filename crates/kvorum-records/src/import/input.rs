@@ -2,7 +2,7 @@
 //!
 //! - JSON lines, as `export` writes them;
 //! - the same objects over several lines each, as `jq` prints them, or in an array;
-//! - the response that `etcdctl get -w json` or `kvorum get -o json` prints.
+//! - the response that `etcdctl get -w json` or `kvorum get -o json` prints, or a list of `/v1/keys`.
 //!
 //! Each may be compressed with gzip, and may be UTF-16 with a byte order mark. This module only finds where a record ends; `serde_json` parses it.
 
@@ -22,7 +22,7 @@ const START_BYTES: u64 = 256;
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 const GZIP: &[u8] = b"\x1f\x8b";
 /// The fields with which a response may begin.
-const RESPONSE_FIELDS: [&str; 5] = ["header", "revision", "count", "kvs", "more"];
+const RESPONSE_FIELDS: [&str; 6] = ["header", "revision", "count", "kvs", "keys", "more"];
 
 /// Where a record is in the input, counted from 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,10 +49,29 @@ enum Within {
     /// Before or between documents.
     Nothing,
     Array,
-    /// The fields of a response, and its encoding once that is known.
-    Response(Option<Encoding>),
-    /// The field `kvs` of a response.
+    /// The fields of a response.
+    Response,
+    /// The list of a response.
     Records(Encoding),
+}
+
+/// What the fields of a response have said so far.
+#[derive(Default)]
+struct Response {
+    encoding: Option<Encoding>,
+    has_list: bool,
+    counts_keys: bool,
+    has_next_page: bool,
+}
+
+impl Response {
+    /// Only etcd leaves out an empty list. Any other response without one would import nothing by mistake.
+    fn check_complete(&self) -> Result<(), Failure> {
+        if self.has_list || (self.encoding == Some(Encoding::Base64) && !self.counts_keys) {
+            return Ok(());
+        }
+        Err(unknown_shape("the response has no list of records"))
+    }
 }
 
 pub(super) struct Input {
@@ -63,8 +82,10 @@ pub(super) struct Input {
     /// The lines or records so far.
     count: u64,
     buffer: Vec<u8>,
-    /// Whether a response says that its range has more keys than it contains.
-    pub is_partial: bool,
+    /// The current or last response.
+    response: Response,
+    /// Whether any response was cut by a limit.
+    is_limited: bool,
 }
 
 impl Input {
@@ -115,13 +136,14 @@ impl Input {
             is_first: true,
             count: 0,
             buffer: Vec::new(),
-            is_partial: false,
+            response: Response::default(),
+            is_limited: false,
         })
     }
 
-    /// Whether the input is other than JSON lines.
-    pub(super) fn is_document(&self) -> bool {
-        self.within != Within::Lines
+    /// At the end of the input, whether it says that its range has more keys than it contains.
+    pub(super) fn is_partial(&self) -> bool {
+        self.is_limited || self.response.has_next_page
     }
 
     pub(super) fn next(&mut self) -> Result<Option<(Place, InputRecord)>, Failure> {
@@ -172,45 +194,61 @@ impl Input {
                 Within::Lines | Within::Nothing => match self.peek()? {
                     None => return Ok(None),
                     Some(b'[') => self.enter(b'[', Within::Array)?,
-                    Some(_) => self.enter(b'{', Within::Response(None))?,
+                    Some(_) => {
+                        self.response = Response::default();
+                        self.enter(b'{', Within::Response)?;
+                    }
                 },
                 Within::Objects if self.peek()?.is_none() => return Ok(None),
                 Within::Objects => return plain_record(self.value()?).map(Some),
                 Within::Array if self.has_more(b']', Within::Nothing)? => {
                     return plain_record(self.value()?).map(Some);
                 }
-                Within::Records(encoding) if self.has_more(b']', Within::Response(Some(encoding)))? => {
+                Within::Records(encoding) if self.has_more(b']', Within::Response)? => {
                     return parse_response_record(self.value()?, encoding)
                         .map(Some)
                         .map_err(Failure::usage);
                 }
-                Within::Response(encoding) if self.has_more(b'}', Within::Nothing)? => {
-                    self.field(encoding)?
-                }
+                Within::Response if self.has_more(b'}', Within::Nothing)? => self.field()?,
+                Within::Response => self.response.check_complete()?,
                 _ => {}
             }
         }
     }
 
     /// Reads a field of a response, or the beginning of its records.
-    fn field(&mut self, encoding: Option<Encoding>) -> Result<(), Failure> {
-        let name = self.value()?.to_vec();
+    fn field(&mut self) -> Result<(), Failure> {
+        let name = String::from_utf8_lossy(self.value()?).into_owned();
         self.expect(b':')?;
-        match &name[..] {
-            br#""kvs""# => {
+        match name.trim_matches('"') {
+            "kvs" => {
                 let unknown = "the response has neither `header` nor `revision` before `kvs`, so its encoding is unknown";
-                return self.enter(
-                    b'[',
-                    Within::Records(encoding.ok_or_else(|| Failure::usage(unknown))?),
-                );
+                let encoding = self.response.encoding.ok_or_else(|| Failure::usage(unknown))?;
+                self.enter_list(encoding)?;
             }
-            br#""header""# => self.within = Within::Response(Some(Encoding::Base64)),
-            br#""revision""# => self.within = Within::Response(Some(Encoding::Text)),
-            _ => {}
+            "keys" => self.enter_list(Encoding::Text)?,
+            "header" => self.response.encoding = self.value().map(|_| Some(Encoding::Base64))?,
+            "revision" => self.response.encoding = self.value().map(|_| Some(Encoding::Text))?,
+            // The JSON gateway puts numbers in quotes.
+            "count" => self.response.counts_keys = !matches!(self.value()?, b"0" | br#""0""#),
+            "more" => self.is_limited |= self.value()? == b"true",
+            "next" => self.response.has_next_page = self.value()? != b"null",
+            other => {
+                return Err(unknown_shape(&format!(
+                    "unknown field `{}`",
+                    other.escape_debug()
+                )));
+            }
         }
-        let is_true = self.value()? == b"true";
-        self.is_partial |= is_true && name == br#""more""#;
         Ok(())
+    }
+
+    fn enter_list(&mut self, encoding: Encoding) -> Result<(), Failure> {
+        if self.peek()?.is_some_and(|byte| byte != b'[') {
+            return Err(unknown_shape("the records of the response are not a list"));
+        }
+        self.response.has_list = true;
+        self.enter(b'[', Within::Records(encoding))
     }
 
     fn enter(&mut self, opening: u8, within: Within) -> Result<(), Failure> {
@@ -339,6 +377,10 @@ fn refused_record(why: String) -> Failure {
     Failure::usage(why)
 }
 
+fn unknown_shape(reason: &str) -> Failure {
+    Failure::usage(reason).advise("`kvorum import --help` lists the formats")
+}
+
 fn unreadable(error: &io::Error) -> Failure {
     Failure::error(format!("cannot read: {}", failure::os(error)))
 }
@@ -449,6 +491,11 @@ mod tests {
             (&own.repeat(2), &["record 1 YQ===]}\\\\", "record 2 YQ===]}\\\\"]),
             (r#"{"header":{"revision":1}}"#, &[]),
             (
+                r#"{"keys":[{"key":"YQ==","value_b64":"MQ==","lease":"00000000000000a1"}],"next":"x","revision":3}"#,
+                &["record 1 YQ===1*"],
+            ),
+            (r#"{"revision":3,"keys":[]}"#, &[]),
+            (
                 "\u{feff} [\r\n {\"key\": \"a,\\\"\", \"value_b64\": \"MQ==\"}\r\n]\r\n",
                 &["record 1 a,\\\"=1"],
             ),
@@ -487,6 +534,13 @@ mod tests {
             ),
             (r#"{"header":{},"kvs":[{"key":"a!"}]}"#, "not base64"),
             (r#"[{"key":"a","flags":0,"value":"MQ=="}]"#, "Consul export"),
+            (
+                r#"{"revision":2,"items":[{"key":"a","value":"1"}]}"#,
+                "unknown field `items`",
+            ),
+            (r#"{"revision":2,"keys":{"a":"1"}}"#, "not a list"),
+            (r#"{"revision":2}"#, "no list of records"),
+            (r#"{"header":{},"count":2}"#, "no list of records"),
             ("[]x", "expected `{`, found `x`"),
         ] {
             let found = read(text);

@@ -3,9 +3,12 @@
 //! Each batch of records is one transaction, and several transactions are in flight at a time. **Two transactions in
 //! flight never write the same key**, so if two records have the same key, the later one wins. To complete a failed
 //! import, run it again.
+//!
+//! A regular file is read twice, so that nothing is written if a part of it is malformed.
 
 mod dry_run;
 mod input;
+mod selection;
 mod stored;
 mod utf16;
 mod window;
@@ -30,10 +33,10 @@ use serde_json::json;
 use tokio::task::JoinSet;
 
 use self::dry_run::DryRun;
-use self::input::{Input, Place};
+use self::input::Place;
+use self::selection::Selection;
 use self::window::Window;
 use crate::Running;
-use crate::record::InputRecord;
 
 /// A batch is full once its keys and values reach this many bytes, which is well below the request size limit.
 const BATCH_BYTES: usize = 256 * 1024;
@@ -45,17 +48,20 @@ const PROGRESS_BYTES: u64 = 1 << 20;
 #[command(before_help = example(&["kvorum import records.jsonl"]))]
 pub struct ImportArgs {
     /// File to read, or `-` for standard input: JSON objects, one after the other or in an array, with `key` and `value` (`key_b64` and
-    /// `value_b64` for base64), or the output of `kvorum get -o json` or `etcdctl get -w json`. It may be compressed with gzip
+    /// `value_b64` for base64), or the output of `kvorum get -o json`, `etcdctl get -w json` or `GET /v1/keys`. It may be compressed with gzip
     file: OsString,
     /// Find what the import would refuse, and write no key. Without a cluster, the default limits apply
     #[arg(long)]
     dry_run: bool,
-    /// Also import keys that had a lease, such as locks. They become permanent
+    /// Also import keys that have a lease in the file or in the cluster, such as locks. They become permanent
     #[arg(long, alias = "with-leased")]
     include_leased: bool,
-    /// Leave keys alone that have a lease in the cluster now. Overwriting such a key makes it permanent
-    #[arg(long, conflicts_with = "include_leased")]
+    /// Fail unless each key can be checked for a lease in the cluster, which needs the permission to read it
+    #[arg(long, hide = true, conflicts_with = "include_leased")]
     skip_leased: bool,
+    /// Import a list in which no record has a value, as from `etcdctl get --keys-only`. Its keys get empty values
+    #[arg(long)]
+    allow_empty_values: bool,
     /// Number of concurrent transactions
     #[arg(long, value_name = "N", default_value_t = 32, value_parser = clap::value_parser!(u16).range(1..=1024))]
     in_flight: u16,
@@ -75,45 +81,8 @@ struct Batch {
     bytes: usize,
     /// How long it took to write the batch.
     latency: Duration,
-    /// The keys whose records have no value.
-    without_value: Vec<Bytes>,
     /// The keys that have a lease in the cluster.
     leased: Vec<Bytes>,
-}
-
-/// What an import does with keys that have a lease, and how many it has met.
-#[derive(Default)]
-struct Leases {
-    includes_those_of_file: bool,
-    skips_those_of_cluster: bool,
-    /// `None` before the first batch.
-    may_exist_in_cluster: Option<bool>,
-    keys_in_file: u64,
-    keys_in_cluster: u64,
-}
-
-impl Leases {
-    fn report(&self) {
-        let keys = counted(self.keys_in_file, "key");
-        match self.keys_in_file {
-            0 => {}
-            _ if self.includes_those_of_file => eprintln!(
-                "warning: the file has {keys} that had a lease, and --include-leased makes such keys permanent"
-            ),
-            _ => eprintln!(
-                "left out {keys} that had a lease; --include-leased imports such keys as permanent ones"
-            ),
-        }
-        let keys = counted(self.keys_in_cluster, "key");
-        match self.keys_in_cluster {
-            0 => {}
-            _ if self.skips_those_of_cluster => eprintln!("left out {keys} with a lease in the cluster"),
-            _ => eprintln!(
-                "warning: the import overwrites {keys} with a lease, which makes such keys permanent \
-                 (--skip-leased leaves them alone)"
-            ),
-        }
-    }
 }
 
 /// Writes the records of the file to the cluster.
@@ -126,6 +95,7 @@ fn start(args: ImportArgs) -> Running {
 }
 
 async fn import(args: ImportArgs) -> Result<(), Failure> {
+    let unchanged = |failure: Failure| failure.context("nothing was imported");
     let client = (!args.dry_run)
         .then(|| args.client.client(LONG_TIMEOUT))
         .transpose()?;
@@ -150,10 +120,9 @@ async fn import(args: ImportArgs) -> Result<(), Failure> {
             )));
         }
         if metadata.is_file() && !args.dry_run {
-            // A document that is cut or malformed is not imported in part.
-            let mut input = Input::new(Box::new(File::open(path).map_err(cannot)?))?;
-            let unchanged = |failure: Failure| failure.context("nothing was imported");
-            while input.is_document() && input.next().map_err(unchanged)?.is_some() {}
+            Selection::open(Box::new(File::open(path).map_err(cannot)?), &args)
+                .and_then(Selection::read_to_end)
+                .map_err(unchanged)?;
         }
         (Box::new(file), metadata.is_file().then_some(metadata.len()))
     };
@@ -171,19 +140,27 @@ async fn import(args: ImportArgs) -> Result<(), Failure> {
         keys: HashSet::new(),
         records: 0,
         in_doubt: false,
-        leases: Leases {
-            includes_those_of_file: args.include_leased,
-            skips_those_of_cluster: args.skip_leased,
-            ..Leases::default()
+        checks_leases: match (args.include_leased, args.skip_leased) {
+            (true, _) => Some(false),
+            (false, true) => Some(true),
+            (false, false) => None,
         },
-        has_warned_of_values: false,
+        must_check_leases: args.skip_leased,
+        leased_keys: 0,
         progress: progress(length),
     };
     let started = Instant::now();
-    let mut input = Input::new(Box::new(import.progress.wrap_read(input)))?;
-    let outcome = import.run(&mut input).await;
+    let input = Box::new(import.progress.wrap_read(input));
+    let mut selection = Selection::open(input, &args).map_err(unchanged)?;
+    let outcome = import.run(&mut selection).await;
     import.progress.finish_and_clear();
-    import.leases.report();
+    selection.leases.report();
+    if import.leased_keys > 0 {
+        eprintln!(
+            "left out {} with a lease in the cluster; --include-leased overwrites such keys, and makes them permanent",
+            counted(import.leased_keys, "key")
+        );
+    }
     let records = import.records;
     if let Err(failure) = outcome {
         if args.dry_run {
@@ -202,8 +179,10 @@ async fn import(args: ImportArgs) -> Result<(), Failure> {
     if let Some(dry_run) = &import.dry_run {
         dry_run.finish().await?;
     }
-    if input.is_partial {
-        eprintln!("warning: the file has only a part of its range, because it was read with a limit");
+    if selection.input.is_partial() {
+        eprintln!(
+            "warning: the file has only a part of its range, because it was read with a limit or lacks the next page"
+        );
     }
     let elapsed = started.elapsed();
     match args.client.json() {
@@ -261,34 +240,27 @@ struct Import {
     records: u64,
     /// True if the import failed and may have written more records than `records` counts.
     in_doubt: bool,
-    leases: Leases,
-    has_warned_of_values: bool,
+    /// Whether each batch looks for keys with a lease in the cluster. `None` until the first batch has asked for leases.
+    checks_leases: Option<bool>,
+    /// Whether the import fails if the cluster refuses that check.
+    must_check_leases: bool,
+    /// Number of records that were left out by that check.
+    leased_keys: u64,
     progress: ProgressBar,
 }
 
 impl Import {
-    async fn run(&mut self, input: &mut Input) -> Result<(), Failure> {
+    async fn run(&mut self, selection: &mut Selection) -> Result<(), Failure> {
         let mut batch = Batch::default();
         let mut batched: HashSet<Bytes> = HashSet::new();
         let result = loop {
-            let (
-                place,
-                InputRecord {
-                    key,
-                    value,
-                    has_lease,
-                },
-            ) = match input.next() {
+            let (place, record) = match selection.next() {
                 Ok(Some(record)) => record,
                 Ok(None) => break Ok(()),
                 Err(failure) => break Err(failure),
             };
-            self.leases.keys_in_file += u64::from(has_lease);
-            if has_lease && !self.leases.includes_those_of_file {
-                continue;
-            }
-            let has_value = value.is_some();
-            let value = value.unwrap_or_default();
+            let key = record.key;
+            let value = record.value.unwrap_or_default();
             if let Some(dry_run) = &mut self.dry_run {
                 dry_run.check(place, &key, &value)?;
             }
@@ -299,9 +271,6 @@ impl Import {
             }
             if self.keys.contains(&key) {
                 self.drain().await?;
-            }
-            if !has_value {
-                batch.without_value.push(key.clone());
             }
             batch.bytes += key.len() + value.len();
             batched.insert(key.clone());
@@ -314,13 +283,6 @@ impl Import {
     }
 
     async fn send(&mut self, mut batch: Batch) -> Result<(), Failure> {
-        if !self.has_warned_of_values
-            && let Some(warning) =
-                stored::warning_of_emptied_values(self.client.as_ref(), &batch.without_value).await
-        {
-            self.progress.suspend(|| eprintln!("{warning}"));
-            self.has_warned_of_values = true;
-        }
         let Some(client) = self.client.clone().filter(|_| !batch.records.is_empty()) else {
             self.records += batch.records.len() as u64;
             return Ok(());
@@ -331,18 +293,18 @@ impl Import {
         self.keys
             .extend(batch.records.iter().map(|(_, key, _)| key.clone()));
 
-        let may_have_leases = match self.leases.may_exist_in_cluster {
+        let checks_leases = match self.checks_leases {
             Some(known) => known,
             None => stored::may_have_leases(&client).await?,
         };
-        self.leases.may_exist_in_cluster = Some(may_have_leases);
-        let skips_leased = self.leases.skips_those_of_cluster;
+        self.checks_leases = Some(checks_leases);
+        let must_check_leases = self.must_check_leases;
         let is_dry_run = self.dry_run.is_some();
         self.window.sent(batch.bytes);
         self.running.spawn(async move {
             let began = Instant::now();
-            if may_have_leases || skips_leased {
-                find_leased(&client, &mut batch, skips_leased).await?;
+            if checks_leases {
+                remove_leased(&client, &mut batch, must_check_leases).await?;
             }
             if !is_dry_run {
                 write(&client, &batch).await?;
@@ -370,7 +332,7 @@ impl Import {
         self.records += batch.records.len() as u64;
         self.window.finished(batch.bytes, batch.latency);
         self.progress.set_message(counted(self.records, "record"));
-        self.leases.keys_in_cluster += batch.leased.len() as u64;
+        self.leased_keys += batch.leased.len() as u64;
         for key in batch.records.iter().map(|(_, key, _)| key).chain(&batch.leased) {
             self.keys.remove(key);
         }
@@ -399,21 +361,19 @@ impl Import {
     }
 }
 
-/// Notes the keys of a batch that have a lease in the cluster. With `skip`, it also removes their records.
-async fn find_leased(client: &Client, batch: &mut Batch, skip: bool) -> Result<(), Stopped> {
-    let keys = batch.records.iter().map(|(_, key, _)| key.clone()).collect();
-    batch.leased = match stored::leased(client, keys).await {
+/// Removes the records whose keys have a lease in the cluster, and notes those keys.
+async fn remove_leased(client: &Client, batch: &mut Batch, must_check: bool) -> Result<(), Stopped> {
+    let keys: Vec<Bytes> = batch.records.iter().map(|(_, key, _)| key.clone()).collect();
+    batch.leased = match stored::leased(client, &keys).await {
         Ok(leased) => leased,
-        // A user who may only write can still import, but gets no warning.
-        Err(Error::Rejected { .. }) if !skip => Vec::new(),
+        // A user who may only write can still import.
+        Err(Error::Rejected { .. }) if !must_check => Vec::new(),
         Err(error) => {
             let failure = Failure::from(error).context("cannot check which keys have a lease");
             return Err(Stopped { failure, written: 0 });
         }
     };
-    if skip {
-        batch.records.retain(|(_, key, _)| !batch.leased.contains(key));
-    }
+    batch.records.retain(|(_, key, _)| !batch.leased.contains(key));
     Ok(())
 }
 
@@ -451,7 +411,7 @@ async fn write(client: &Client, batch: &Batch) -> Result<(), Stopped> {
 /// Entry point for `kvorum-fuzz`: whether all records of `input` are well-formed.
 #[cfg(feature = "fuzzing")]
 pub fn fuzz(input: &[u8]) -> bool {
-    let Ok(mut input) = Input::new(Box::new(io::Cursor::new(input.to_vec()))) else {
+    let Ok(mut input) = input::Input::new(Box::new(io::Cursor::new(input.to_vec()))) else {
         return false;
     };
     loop {

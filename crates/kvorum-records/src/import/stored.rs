@@ -1,12 +1,11 @@
-//! Finds what an import would do to the stored keys that its user hardly intends.
+//! Finds the stored keys that have a lease, which an import leaves alone.
 //!
 //! These are reads before the writes, so they miss a key that another client writes in between.
 
 use bytes::Bytes;
-use kvorum_cli::escape;
 use kvorum_client::proto::etcd::Compare;
 use kvorum_client::proto::etcd::compare::{CompareResult, CompareTarget, TargetUnion};
-use kvorum_client::{Client, Condition, Error, Op, Txn};
+use kvorum_client::{Client, Condition, Error, ErrorKind, Op, Txn};
 
 /// Whether any key may have a lease. If none has, the batches need no read.
 pub(super) async fn may_have_leases(client: &Client) -> Result<bool, Error> {
@@ -18,7 +17,27 @@ pub(super) async fn may_have_leases(client: &Client) -> Result<bool, Error> {
 }
 
 /// Those of the keys that have a lease. A put would detach it, and a lock would then be held for ever.
-pub(super) async fn leased(client: &Client, keys: Vec<Bytes>) -> Result<Vec<Bytes>, Error> {
+pub(super) async fn leased(client: &Client, keys: &[Bytes]) -> Result<Vec<Bytes>, Error> {
+    match read_leased(client, keys).await {
+        // The members allow fewer operations, or one key is invalid. The write then goes record by record, too.
+        Err(error) if is_malformed(&error) => {}
+        outcome => return outcome,
+    }
+    let mut leased = Vec::new();
+    for key in keys.chunks(1) {
+        match read_leased(client, key).await {
+            Err(error) if is_malformed(&error) => {}
+            outcome => leased.extend(outcome?),
+        }
+    }
+    Ok(leased)
+}
+
+fn is_malformed(error: &Error) -> bool {
+    matches!(error.kind(), ErrorKind::Invalid | ErrorKind::TooLarge)
+}
+
+async fn read_leased(client: &Client, keys: &[Bytes]) -> Result<Vec<Bytes>, Error> {
     let mut txn = Txn::new();
     for key in keys {
         let has_no_lease = Compare {
@@ -35,24 +54,4 @@ pub(super) async fn leased(client: &Client, keys: Vec<Bytes>) -> Result<Vec<Byte
         .filter(|record| record.lease != 0)
         .map(|record| record.key)
         .collect())
-}
-
-/// The warning for records without a value, unless their keys are known to have none either.
-pub(super) async fn warning_of_emptied_values(client: Option<&Client>, keys: &[Bytes]) -> Option<String> {
-    let mut emptied = keys.first()?.clone();
-    let reads = keys.iter().map(Op::get).fold(Txn::new(), Txn::then);
-    if let Some(client) = client
-        && let Ok(read) = client.commit(reads).await
-    {
-        emptied = read
-            .records
-            .into_iter()
-            .find(|record| !record.value.is_empty())?
-            .key;
-    }
-    Some(format!(
-        "warning: the record of `{}` has no value, and each such record replaces the stored value with an empty one; \
-         check that the file was not made with --keys-only",
-        escape::key(&emptied)
-    ))
 }

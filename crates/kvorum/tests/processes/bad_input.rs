@@ -7,7 +7,7 @@ use kvorum_client::{Code, Error};
 
 use crate::cluster::{Cluster, Member, SHORT_TIMERS};
 use crate::http::request;
-use crate::program::{Ran, command, free_port, run, try_run};
+use crate::program::{Ran, command, free_port, try_run};
 
 /// Malformed arguments, configuration or input.
 const USAGE: i32 = 2;
@@ -187,13 +187,16 @@ async fn a_malformed_file_is_named_by_its_line() {
     for (bad, words) in cases {
         fs::write(&file, [good, &b"\n\n"[..], bad, b"\n"].concat()).unwrap();
         let ran = try_run(&["import", path, "--endpoints", endpoint]).await;
-        ran.failed(USAGE, &["import stopped, 1 record written: line 3", words]);
+        // Only the cluster knows its limit for keys.
+        let is_well_formed = bad == long.as_bytes();
+        let outcome = match is_well_formed {
+            true => "import stopped, 1 record written: line 3",
+            false => "nothing was imported: line 3",
+        };
+        ran.failed(USAGE, &[outcome, words]);
+        let good = cluster.members[0].client().get("good").await.unwrap();
+        assert_eq!(good.is_some(), is_well_formed, "{ran:?}");
     }
-    let kept = run(&["get", "good", "--endpoints", endpoint]).await;
-    assert!(
-        kept.contains('1'),
-        "what stands before the bad line is written: {kept}"
-    );
 }
 
 #[tokio::test]

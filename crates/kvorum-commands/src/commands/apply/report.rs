@@ -1,4 +1,6 @@
 //! The output of `apply`: the differences in the format of `diff`, and then what was written.
+//!
+//! Other output than a terminal is often the log of a CI job, so it gets values only on request.
 
 use std::fmt::Display;
 use std::io::Write;
@@ -27,7 +29,7 @@ pub struct Report {
 
 impl Report {
     /// Prints the whole plan, so that nothing is written unless the output has it.
-    pub fn begin(plan: &Plan, is_json: bool) -> Result<Self, Failure> {
+    pub fn begin(plan: &Plan, is_json: bool, forces_values: bool) -> Result<Self, Failure> {
         print_skipped(
             plan.leased
                 .iter()
@@ -37,10 +39,11 @@ impl Report {
         warn_of_invisible_bytes(plan);
 
         let mut out = Output::start();
+        let shows_values = forces_values || out.is_terminal();
         let json = if is_json {
-            Some(open_json(&mut out, plan)?)
+            Some(open_json(&mut out, plan, shows_values)?)
         } else {
-            print_text(&mut out, plan)?;
+            print_text(&mut out, plan, shows_values)?;
             None
         };
         Ok(Report { out, json })
@@ -102,15 +105,19 @@ fn warn_of_invisible_bytes(plan: &Plan) {
     });
 }
 
-fn print_text(out: &mut Output, plan: &Plan) -> Result<(), Failure> {
+fn print_text(out: &mut Output, plan: &Plan, shows_values: bool) -> Result<(), Failure> {
     for change in &plan.changes {
-        let [before, after] = values(change).map(|value| value.map(version));
         let key = out.escaped_key(&change.key);
         let mark = if change.matches_ignore_rule {
             "\t(tracked by git, although it matches an ignore rule)"
         } else {
             ""
         };
+        if !shows_values {
+            writeln!(out, "{} {key}{mark}", sign(change))?;
+            continue;
+        }
+        let [before, after] = values(change).map(|value| value.map(version));
         writeln!(
             out,
             "{} {key}\t{}{mark}",
@@ -135,7 +142,7 @@ fn print_text(out: &mut Output, plan: &Plan) -> Result<(), Failure> {
     Ok(())
 }
 
-fn open_json(out: &mut Output, plan: &Plan) -> Result<Lists, Failure> {
+fn open_json(out: &mut Output, plan: &Plan, shows_values: bool) -> Result<Lists, Failure> {
     let head = json!({
         "compared_revision": plan.revision,
         "added": changes_with(plan, '+'),
@@ -148,14 +155,18 @@ fn open_json(out: &mut Output, plan: &Plan) -> Result<Lists, Failure> {
     let mut lists = Lists::default();
     lists.open(out, &head, "differences")?;
     for change in &plan.changes {
-        lists.item(out, &difference(change))?;
+        lists.item(out, &difference(change, shows_values))?;
     }
     out.flush()?;
     Ok(lists)
 }
 
-fn difference(change: &Change) -> Value {
-    let [before, after] = values(change).map(|side| side.map(|value| with_bytes(json!({}), "value", value)));
+fn difference(change: &Change, shows_values: bool) -> Value {
+    let side = |value: &Bytes| match shows_values {
+        true => with_bytes(json!({}), "value", value),
+        false => json!({}),
+    };
+    let [before, after] = values(change).map(|value| value.map(side));
     let mut difference = json!({"before": before, "after": after});
     if change.matches_ignore_rule {
         difference["matches_ignore_rule"] = true.into();

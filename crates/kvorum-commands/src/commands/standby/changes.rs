@@ -14,6 +14,7 @@ use kvorum_cli::failure::Failure;
 use kvorum_cli::new_file::NewFile;
 use kvorum_client::proto::v1::{ChangesRequest, SiteRole, SiteStatus};
 use kvorum_client::{Client, prefix_range};
+use kvorum_records::leased::LeaseFilter;
 use kvorum_records::record::ExportLine;
 use serde_json::json;
 
@@ -25,6 +26,9 @@ pub(super) struct ChangesArgs {
     /// Also write the changed records to this file, for `kvorum import`
     #[arg(long, value_name = "FILE")]
     export: Option<PathBuf>,
+    /// Also write keys that have a lease, such as locks, to the file. An import makes them permanent
+    #[arg(long, requires = "export")]
+    include_leased: bool,
     #[command(flatten)]
     pub(super) client: ClientArgs,
 }
@@ -54,13 +58,14 @@ pub(super) async fn run(args: ChangesArgs) -> Result<(), Failure> {
     };
     let mut export = client.export(prefix_range(b""), site.revision, true);
     let mut puts = 0;
-    let mut leased = 0;
+    let mut leases = LeaseFilter::new(args.include_leased);
     while let Some(records) = export.next().await? {
         for kv in records.iter().filter(|kv| kv.mod_revision > site.branch) {
             puts += 1;
-            leased += u64::from(kv.lease != 0);
             show(kv.mod_revision, false, &kv.key)?;
-            if let Some(file) = &mut file {
+            if let Some(file) = &mut file
+                && leases.admits(kv.lease != 0)
+            {
                 serde_json::to_writer(&mut *file, &ExportLine::new(&kv.key, &kv.value))
                     .map_err(std::io::Error::from)?;
                 file.write_all(b"\n")?;
@@ -84,12 +89,7 @@ pub(super) async fn run(args: ChangesArgs) -> Result<(), Failure> {
             "warning: the sites cannot tell where their logs diverged, so all keys are listed; compare them with the primary's"
         );
     }
-    if leased > 0 && args.export.is_some() {
-        eprintln!(
-            "warning: the file has {} with a lease, which an import would keep for ever; remove locks from it",
-            count(leased, "key")
-        );
-    }
+    leases.report();
     if site.compacted > site.branch {
         eprintln!(
             "warning: deletions up to revision {} are missing, because that history is compacted",

@@ -88,13 +88,17 @@ async fn only_differences_are_written_and_can_be_undone(shell: &Shell) {
     let revision = shell.fill(["a/same"], "new").await;
     let before = stored(shell, "a/").await;
 
-    let plan = shell.run(&apply(&folder, "--prefix a/ --dry-run")).await;
+    let plan = shell
+        .run(&apply(&folder, "--prefix a/ --dry-run --show-values"))
+        .await;
     assert_eq!(plan, "+ a/added\tnew\n~ a/changed\told -> new\n");
     let check = apply(&folder, "--prefix a/ --prune --check");
     assert_eq!(shell.try_run(&check).await.code, Some(1));
     assert_eq!(stored(shell, "a/").await, before);
 
-    let applied = shell.try_run(&apply(&folder, "--prefix a/ --prune")).await;
+    let applied = shell
+        .try_run(&apply(&folder, "--prefix a/ --prune --show-values"))
+        .await;
     assert_eq!(applied.stdout, format!("{plan}- a/extra\told\n"));
     assert!(applied.stderr.contains("skipped a/leased"), "{applied:?}");
     assert_eq!(shell.json(&check).await["compared_revision"], revision + 1);
@@ -208,7 +212,10 @@ async fn concurrent_update_is_not_lost(shell: &Shell, seed: u64) {
     let old = names("changed").chain(names("deleted"));
     shell.fill(old.map(|name| format!("{prefix}{name}")), "old").await;
 
-    let mut command = shell.command(&apply(&folder, &format!("--prefix {prefix} --prune -o json")));
+    let mut command = shell.command(&apply(
+        &folder,
+        &format!("--prefix {prefix} --prune --show-values -o json"),
+    ));
     let mut child = command
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
