@@ -4,6 +4,7 @@ mod bucket;
 mod directory;
 mod environment;
 mod failure;
+mod privacy;
 mod refusal;
 mod requests;
 #[cfg(test)]
@@ -48,7 +49,7 @@ pub(crate) trait Objects: Send + Sync {
     }
     /// In any order. An object may be missing already.
     fn delete(&self, names: Vec<String>) -> Result<(), Error>;
-    /// Removes what is no object, such as halves of files.
+    /// Removes what is no object, such as halves of files, and makes the files of earlier versions private.
     fn tidy(&self, _folder: &str) {}
     /// See [`Location::is_busy`].
     fn is_busy(&self) -> bool {

@@ -51,9 +51,13 @@ pub(crate) fn remove_old(
     }
     let changes = catalog.changes.keys().filter(|changes| changes.last <= anchor);
     rest.extend(changes.map(|changes| changes.name()));
+    // This comes first, because a location may refuse deletions.
+    archive.location.objects.tidy(archive.cluster());
+    for earlier in &archive.predecessors {
+        archive.location.objects.tidy(&earlier.cluster);
+    }
     archive.delete(&ends)?;
     archive.delete(&rest)?;
-    archive.location.objects.tidy(archive.cluster());
     // Until this cluster has a sound base, its predecessors may be all that can be restored.
     if keep_ms > 0 && complete().any(|base| !doubted.contains(&base.id())) {
         archive.remove_predecessors(now_ms, keep_ms)?;

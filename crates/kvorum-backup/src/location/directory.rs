@@ -12,9 +12,12 @@ use object_store::local::LocalFileSystem;
 use object_store::path::Path as Name;
 use object_store::{Error as StoreError, ObjectStore, ObjectStoreExt, PutMode};
 
+use super::privacy::Privacy;
 use super::requests::{Attempt, Requests, Stake};
 use super::{Objects, refused};
 use crate::Error;
+use crate::archive::OWNER;
+use crate::notice::ANEW;
 
 /// A backup on the member's own disk leaves this much of it free.
 const FREE_BYTES_MIN: u64 = 512 << 20;
@@ -61,23 +64,18 @@ impl Directory {
     /// Makes the directory, for its owner only, and checks that the member's own disk keeps enough space.
     fn prepare(&self) -> Result<(), Error> {
         let Directory { path, data_dir, .. } = self;
-        let cannot = |error: std::io::Error| {
-            Error::Unavailable(format!(
-                "cannot use the directory: {error}; mount or create it, with the member's user as its owner"
-            ))
-        };
         match DirBuilder::new().mode(0o700).create(path) {
             Err(_) if path.is_dir() => {}
-            Err(error) => return Err(cannot(error)),
+            Err(error) => return Err(unusable(error)),
             // Root may run `backup base --anew` for a location that is gone.
             Ok(()) => {
                 if let (None, Some(parent), Some(name)) = (data_dir, path.parent(), path.file_name()) {
-                    inherit_owner(parent, Path::new(name)).map_err(cannot)?;
+                    inherit_owner(parent, Path::new(name)).map_err(unusable)?;
                 }
             }
         }
         let device = |path: &Path| fs::metadata(path).ok().map(|metadata| metadata.dev());
-        let space = rustix::fs::statvfs(path).map_err(|error| cannot(error.into()))?;
+        let space = rustix::fs::statvfs(path).map_err(|error| unusable(error.into()))?;
         let is_short = space.f_bavail.saturating_mul(space.f_frsize) < FREE_BYTES_MIN;
         match is_short && data_dir.as_ref().is_some_and(|dir| device(dir) == device(path)) {
             true => Err(Error::Unavailable(format!(
@@ -90,6 +88,8 @@ impl Directory {
 
     fn put_as(&self, name: &str, bytes: Bytes, mode: PutMode) -> Result<(), Error> {
         self.prepare()?;
+        let privacy = Privacy::of(&self.path).map_err(unusable)?;
+        privacy.prepare_folders(name).map_err(unusable)?;
         let is_stored = self.send(&|store| {
             let (name, bytes, mode) = (Name::from(name), bytes.clone(), mode.clone());
             Box::pin(async move {
@@ -101,6 +101,10 @@ impl Directory {
         })?;
         if !is_stored {
             return Err(Error::Unavailable("the directory is gone".to_owned()));
+        }
+        // This mark has no content, and the members must read it even if it stays root's.
+        if name != ANEW {
+            privacy.restrict(&self.path.join(name));
         }
 
         // Root may run a command such as `backup verify`, and the members must be able to read its record.
@@ -188,18 +192,30 @@ impl Objects for Directory {
     }
 
     fn tidy(&self, folder: &str) {
-        remove_leftovers(&self.path.join(folder));
+        if let Ok(privacy) = Privacy::of(&self.path) {
+            privacy.restrict(&self.path.join(OWNER));
+            tidy_folder(&self.path.join(folder), &privacy);
+        }
     }
 }
 
-/// The library writes `NAME#1` first, and lists no such file. What cannot be removed now is tried again later.
-fn remove_leftovers(dir: &Path) {
+fn unusable(error: std::io::Error) -> Error {
+    Error::Unavailable(format!(
+        "cannot use the directory: {error}; mount or create it, with the member's user as its owner"
+    ))
+}
+
+/// The library writes `NAME#1` first, and lists no such file. What fails now is tried again later.
+fn tidy_folder(dir: &Path, privacy: &Privacy) {
+    privacy.restrict(dir);
     for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
         let age = || entry.metadata().ok()?.modified().ok()?.elapsed().ok();
         if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-            remove_leftovers(&entry.path());
+            tidy_folder(&entry.path(), privacy);
         } else if entry.file_name().as_encoded_bytes().contains(&b'#') && age() > Some(LEFTOVER_AGE) {
             let _ = fs::remove_file(entry.path());
+        } else {
+            privacy.restrict(&entry.path());
         }
     }
 }
