@@ -14,6 +14,8 @@ pub use self::choice::{complete_arguments, with_option};
 use crate::Identity;
 use crate::commands::status::host_port;
 
+const ENV_FILE: &str = "/etc/kvorum.env";
+
 /// Whether the command has read a member's settings. It must not borrow from another member on this machine then.
 static IS_LOADED: AtomicBool = AtomicBool::new(false);
 
@@ -24,7 +26,7 @@ pub(crate) fn borrow_s3_variables(location: &str) {
         && !kvorum_backup::has_s3_variables()
         && let Some(installation) = Installation::find(None)
         && let Ok(settings) = installation.load()
-        && kvorum_backup::use_member_environment(&settings.options.backup.to, settings.environment)
+        && kvorum_backup::use_member_environment(&settings.options.backup.to, settings.environment, ENV_FILE)
     {
         eprintln!("using the S3 variables of the member on this machine");
     }
@@ -54,7 +56,7 @@ impl LocalMember {
         eprintln!("using the settings in {installation}");
         let settings = installation.load()?;
         IS_LOADED.store(true, Ordering::Relaxed);
-        kvorum_backup::use_member_environment(&settings.options.backup.to, settings.environment);
+        kvorum_backup::use_member_environment(&settings.options.backup.to, settings.environment, ENV_FILE);
         let mut options = settings.options;
         if let Some(former) = &settings.former_data_dir {
             options.data_dir = kvorum_runtime::find_data_dir(&options, former).map_err(Failure::error)?;

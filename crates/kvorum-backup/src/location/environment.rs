@@ -13,7 +13,8 @@ const PROXY_VARIABLES: [&str; 4] = ["HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY", "N
 
 type Environment = BTreeMap<String, String>;
 
-static MEMBER: OnceLock<MemberEnvironment> = OnceLock::new();
+/// The member's variables, and the file that has them.
+static MEMBER: OnceLock<(MemberEnvironment, String)> = OnceLock::new();
 
 struct MemberEnvironment {
     location: String,
@@ -22,8 +23,10 @@ struct MemberEnvironment {
 
 /// Lets this process reach S3 as the member on its machine does: always for the member's `location`, and for others unless the
 /// process has S3 variables of its own. Returns whether this call has an effect: it is the first, and `environment` concerns S3.
-pub fn use_member_environment(location: &str, environment: BTreeMap<String, String>) -> bool {
-    MemberEnvironment::new(location, environment).is_some_and(|member| MEMBER.set(member).is_ok())
+/// Errors about credentials name `file` as the source of `environment`.
+pub fn use_member_environment(location: &str, environment: BTreeMap<String, String>, file: &str) -> bool {
+    MemberEnvironment::new(location, environment)
+        .is_some_and(|member| MEMBER.set((member, file.to_owned())).is_ok())
 }
 
 /// Whether this process has a variable that configures S3.
@@ -34,7 +37,16 @@ pub fn has_s3_variables() -> bool {
 pub(super) fn variables_for(location: &str) -> Variables {
     let of_caller = of_process();
     match MEMBER.get() {
-        Some(member) if member.applies(location, &of_caller) => Variables::new(member.values.clone()),
+        Some((member, file)) if member.applies(location, &of_caller) => {
+            let mut variables = Variables::new(member.values.clone());
+            variables.origin = match configures_s3(&of_caller) {
+                true => format!(
+                    "{file}, which this command reads instead of the AWS_* variables of its environment"
+                ),
+                false => file.clone(),
+            };
+            variables
+        }
         _ => Variables::new(of_caller),
     }
 }

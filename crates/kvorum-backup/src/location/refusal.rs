@@ -30,6 +30,11 @@ impl Refusal<'_> {
         self.kind().because(text)
     }
 
+    pub fn concerns_credentials(&self) -> bool {
+        matches!(self.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)
+            || matches!(self.element("Code"), Some("ExpiredToken" | "InvalidToken"))
+    }
+
     fn element(&self, name: &str) -> Option<&str> {
         let (_, rest) = self.body.split_once(&format!("<{name}>"))?;
         Some(rest.split_once(&format!("</{name}>"))?.0)

@@ -199,6 +199,8 @@ fn a_refusal_has_the_explanation_and_the_setting_but_no_token() {
             error.contains("Not so: [redacted]") && error.contains(words),
             "{error}"
         );
+        let names_origin = error.ends_with("the key comes from the environment");
+        assert_eq!(names_origin, error.contains("403 Forbidden"), "{error}");
     }
 }
 

@@ -67,8 +67,9 @@ impl HttpService for Transport {
             failure.text = format!("{subject}: {failure}");
             if !is_for_bucket {
                 failure.text = format!(
-                    "cannot get the credentials of a role: {failure}; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, for a \
-                     profile with `aws configure export-credentials --format env`; a service other than Amazon's also needs AWS_ENDPOINT_URL"
+                    "cannot get the credentials of a role: {failure}; {}; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY there, for a \
+                     profile with `aws configure export-credentials --format env-no-export`; a service other than Amazon's also needs AWS_ENDPOINT_URL",
+                    self.variables.describe_credentials()
                 );
                 // A missing role is not a missing object.
                 if failure.kind == FailureKind::Missing {
@@ -112,7 +113,11 @@ impl Transport {
                 is_listing,
                 secrets: &secrets(&url, &head.headers),
             };
-            return Err(refusal.failure());
+            let mut failure = refusal.failure();
+            if refusal.concerns_credentials() && head.headers.contains_key("x-amz-date") {
+                failure.text = format!("{failure}; {}", self.variables.describe_credentials());
+            }
+            return Err(failure);
         }
         if is_listing && is_dead_end(&String::from_utf8_lossy(&body)) {
             return Err(FailureKind::Permanent

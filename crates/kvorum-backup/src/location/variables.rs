@@ -18,11 +18,15 @@ const SECRET: &str = "AWS_SECRET_ACCESS_KEY";
 const TOKEN_FILE: &str = "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE";
 
 #[derive(Clone)]
-pub(super) struct Variables(BTreeMap<String, String>);
+pub(super) struct Variables {
+    values: BTreeMap<String, String>,
+    /// Where they were read, for errors about credentials.
+    pub origin: String,
+}
 
 impl std::fmt::Debug for Variables {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_list().entries(self.0.keys()).finish()
+        f.debug_list().entries(self.values.keys()).finish()
     }
 }
 
@@ -32,15 +36,26 @@ impl Variables {
         for value in values.values_mut() {
             *value = value.trim_start_matches('\u{feff}').trim().to_owned();
         }
-        Variables(values)
+        Variables {
+            values,
+            origin: "the environment".to_owned(),
+        }
     }
 
     /// An empty variable is not set.
     pub fn get(&self, name: &str) -> Option<&str> {
-        self.0
+        self.values
             .get(name)
             .map(String::as_str)
             .filter(|value| !value.is_empty())
+    }
+
+    /// Where the credentials of a request come from.
+    pub fn describe_credentials(&self) -> String {
+        match self.get(KEY_ID) {
+            Some(_) => format!("the key comes from {}", self.origin),
+            None => format!("there is no key in {}", self.origin),
+        }
     }
 
     /// With the spellings that the library accepts.
@@ -51,7 +66,7 @@ impl Variables {
 
     /// `None` for Amazon's. An empty one is an error, so that a mistake sends no data there.
     pub fn endpoint(&self) -> Result<Option<&str>, String> {
-        let Some((name, url)) = ENDPOINTS.iter().find_map(|name| self.0.get_key_value(*name)) else {
+        let Some((name, url)) = ENDPOINTS.iter().find_map(|name| self.values.get_key_value(*name)) else {
             return Ok(None);
         };
         match (url.starts_with("http://") || url.starts_with("https://")) && !url.contains('@') {
@@ -66,9 +81,9 @@ impl Variables {
     pub fn proxies(&self) -> Vec<Proxy> {
         let get = |name: &str| {
             let value = self
-                .0
+                .values
                 .get(name)
-                .or_else(|| self.0.get(&name.to_ascii_lowercase()));
+                .or_else(|| self.values.get(&name.to_ascii_lowercase()));
             value.map(String::as_str).filter(|value| !value.is_empty())
         };
         let excluded = get("NO_PROXY").and_then(NoProxy::from_string);
@@ -89,7 +104,7 @@ impl Variables {
             return Err("the name of a bucket has only letters, digits, `.`, `-` and `_`".to_owned());
         }
         let mut builder = AmazonS3Builder::new();
-        for (name, value) in self.0.iter().filter(|(_, value)| !value.is_empty()) {
+        for (name, value) in self.values.iter().filter(|(_, value)| !value.is_empty()) {
             if let Ok(key) = name.to_ascii_lowercase().parse() {
                 check(name, value)?;
                 builder = builder.with_config(key, value);
@@ -124,13 +139,14 @@ impl Variables {
     }
 
     fn check_credentials(&self) -> Result<(), String> {
+        let origin = &self.origin;
         match (self.get(KEY_ID), self.get(SECRET)) {
             (Some(_), Some(_)) => Ok(()),
             (Some(_), None) => Err(format!(
-                "{SECRET} is empty or not set, but {KEY_ID} is set; set both"
+                "{SECRET} is empty or not set, but {KEY_ID} is set; set both in {origin}"
             )),
             (None, Some(_)) => Err(format!(
-                "{KEY_ID} is empty or not set, but {SECRET} is set; set both"
+                "{KEY_ID} is empty or not set, but {SECRET} is set; set both in {origin}"
             )),
             (None, None) => match self.get(TOKEN_FILE).map(std::fs::read) {
                 Some(Ok(token)) if token.iter().any(u8::is_ascii_control) => {
