@@ -54,6 +54,16 @@ impl Archive {
         }))
     }
 
+    /// The least age that the backup has at the Unix time `now_ms`, according to its head. A writer in S3 may store changes for
+    /// minutes without a new head. Returns `None` if the head has no time, or reports damage, which stops that time.
+    ///
+    /// # Errors
+    /// The location does not answer.
+    pub fn age_min_ms(&self, now_ms: u64) -> Result<Option<u64>, Error> {
+        let head = self.head()?.filter(|head| head.ledger.damage.is_none());
+        Ok(head.and_then(|head| Some(now_ms.saturating_sub(head.complete_ms? + head.ledger.quiet_ms))))
+    }
+
     /// The mark of the entry at `index`, which has this `term`. The head lacks it if it is older than that term's first command.
     fn last_mark(&self, catalog: &Catalog, term: u64, index: u64) -> Result<Option<Mark>, Error> {
         let Some(head) = &catalog.head else {

@@ -43,6 +43,8 @@ pub fn now_ms() -> u64 {
 
 /// Lists the certificates of a member. It may read files.
 pub type Certificates = Arc<dyn Fn() -> Vec<pb::Certificate> + Send + Sync>;
+/// A backup is stale beyond this age, as in `deploy/alerts.yaml`.
+pub const BACKUP_AGE_MAX_MS: u64 = 60_000;
 /// Tells how the backup stands; cheap.
 pub type BackupReport = Arc<dyn Fn() -> pb::BackupStatus + Send + Sync>;
 

@@ -1,5 +1,7 @@
 //! `backup` lists and verifies a backup. It needs a cluster only if it must ask for the location.
 
+mod comparison;
+
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
@@ -23,6 +25,10 @@ use crate::inspect::words::{count, size};
 use crate::local::borrow_s3_variables;
 use crate::{ClientArgs, Format, Output, TIMEOUT, run_client};
 
+const VERIFY_HELP: &str = "\
+It also fails if the backup is stale, or belongs to another cluster. With a location, it compares only with a cluster that --endpoints, \
+--context or --config names on the command line. With --at, it compares with none.";
+
 /// List and verify the backup that members write continuously
 #[derive(Args)]
 #[command(before_help = example(&[
@@ -42,7 +48,7 @@ enum Action {
     /// Show which points in time can be restored
     List(SourceArgs),
     /// Restore the latest point in time into a temporary directory, and compare its digest with the cluster's
-    #[command(after_help = moment::HELP)]
+    #[command(after_help = format!("{VERIFY_HELP}\n{}", moment::HELP))]
     Verify(VerifyArgs),
     /// The former spelling of `kvorum restore LOCATION` and `kvorum snapshot save --from LOCATION`
     #[command(hide = true, after_help = moment::HELP)]
@@ -104,6 +110,9 @@ struct VerifyArgs {
     /// Internal: the cluster of the member whose settings have supplied the location
     #[arg(long, hide = true, value_name = "UUID")]
     member_of: Option<u128>,
+    /// Internal: the client options lead to the cluster that is meant, although there is a location
+    #[arg(long, hide = true)]
+    compare: bool,
     #[command(flatten)]
     skip: SkipArgs,
     #[command(flatten)]
@@ -410,38 +419,14 @@ fn verify(args: &VerifyArgs) -> Result<(), Failure> {
         verify_predecessors(args, &archive, &options)
             .map_err(|failure| failure.context("the backup from before a recovery"))?;
     }
-    match args.at {
-        Some(_) => Ok(()),
-        None => verify_owner(args, &archive),
+    if args.at.is_some() {
+        comparison::note_not_compared("--at names one point in time");
+    } else if args.compare || args.source.location.is_none() {
+        comparison::compare(&archive, &args.source.client, args.member_of)?;
+    } else {
+        comparison::note_not_compared("name that cluster with --endpoints, --context or --config");
     }
-}
-
-/// A caller who names no location asks about the backup of a cluster, so the intact backup of another one must not pass.
-fn verify_owner(args: &VerifyArgs, archive: &Archive) -> Result<(), Failure> {
-    let mut cluster = args.member_of;
-    if args.source.location.is_none() {
-        run_client(args.source.client.clone(), async {
-            let client = args.source.client.client(TIMEOUT)?;
-            client.accept_status_login();
-            let uuid = client.status().await?.cluster_uuid;
-            cluster = uuid[..].try_into().ok().map(u128::from_be_bytes);
-            Ok(())
-        })?;
-    }
-    let Some(cluster) = cluster.filter(|uuid| *uuid != archive.uuid()) else {
-        return Ok(());
-    };
-    if archive.predecessors().contains(&cluster) {
-        return Err(Failure::error(format!(
-            "the backup in {} is intact, but a recovery has taken that location from this member's cluster; if the member was down \
-             during the recovery, start it; otherwise see `kvorum doctor`",
-            archive.location()
-        )));
-    }
-    Err(Failure::error(format!(
-        "the backup in {} is intact, but it is that of another cluster, or of this one before a restore; see `kvorum doctor`",
-        archive.location()
-    )))
+    Ok(())
 }
 
 /// Damage is not recorded here, because no new full backup of the members can repair it.

@@ -2,6 +2,7 @@
 //!
 //! The first of these decides: a backup location, `--config`, endpoints or a context, a server at the default address, and the
 //! settings that are found on this machine. The default address comes before those so that no script changes its cluster.
+//! Beside a location, only the command line names a cluster, with which `backup verify` then compares that backup.
 
 use std::ffi::OsString;
 use std::net::TcpStream;
@@ -33,6 +34,8 @@ const COMMANDS: [&[&str]; 8] = [
 ];
 /// The ID of their option `--config`.
 const OPTION: &str = "member-config";
+/// The hidden flag by which `backup verify` compares a location with the cluster of its client options.
+const COMPARE: &str = "compare";
 const INSECURE: &str = "insecure-skip-tls-verify";
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -78,9 +81,15 @@ pub fn complete_arguments(
         matches: inner,
     };
     let is_backup = matches.subcommand_name() == Some("backup");
-    if line.arg("context").is_none() || is_backup && inner.contains_id("location") {
+    let has_location = is_backup && inner.try_contains_id("location").unwrap_or(false);
+    let compares = is_backup && line.arg(COMPARE).is_some() && line.source("at").is_none();
+    if line.arg("context").is_none() || has_location && !compares {
         return Ok(None);
     }
+    let with_words = |args: &[OsString], words: &[OsString]| {
+        let (commands, rest) = args.split_at(1 + depth);
+        [commands, words, rest].concat()
+    };
 
     let uses_settings = line.arg("config").is_some_and(|option| option.get_id() == OPTION);
     let is_flag = |long: &str| line.source(long) == Some(ValueSource::CommandLine);
@@ -95,6 +104,15 @@ pub fn complete_arguments(
         return Err(Failure::usage(
             "--config names a cluster, and so do --endpoints and --context; give only one of them",
         ));
+    }
+    if has_location && config.is_none() {
+        if !names_cluster {
+            return Ok(None);
+        }
+        // `--context none` names no cluster.
+        let completed = context::complete_arguments(program, matches, args)?;
+        let completed = completed.or_else(|| is_flag("endpoints").then(|| args.to_vec()));
+        return Ok(completed.map(|args| with_words(&args, &[format!("--{COMPARE}").into()])));
     }
     if config.is_none() {
         let completed = context::complete_arguments(program, matches, args)?;
@@ -113,7 +131,15 @@ pub fn complete_arguments(
         return Ok(None);
     }
     let words = if is_backup {
-        backup_words(&line, &LocalMember::of(&installation)?)?
+        let member = LocalMember::of(&installation)?;
+        let mut words = Vec::new();
+        if !has_location {
+            words.extend(backup_words(&line, &member)?);
+        }
+        if compares {
+            words.extend(comparison_words(&line, &member, config));
+        }
+        words
     } else if config.is_some() {
         connection_words(&line, &LocalMember::of(&installation)?, config)
     } else if default_address_answers(&line) {
@@ -124,8 +150,7 @@ pub fn complete_arguments(
             LocalMember::of(&installation).map_err(|failure| failure.with_code(Code::Unavailable))?;
         connection_words(&line, &member, None)
     };
-    let (commands, rest) = args.split_at(1 + depth);
-    Ok(Some([commands, &words, rest].concat()))
+    Ok(Some(with_words(args, &words)))
 }
 
 /// A server that requires TLS does not answer a command without TLS options. It is usually the member, on all interfaces.
@@ -175,10 +200,18 @@ fn backup_words(line: &Line<'_>, member: &LocalMember) -> Result<Vec<OsString>, 
     {
         words.extend(["--backup-key-file".into(), key_file.into()]);
     }
-    if line.arg("member-of").is_some()
-        && let Some(cluster) = kvorum_runtime::cluster_in(&member.options.data_dir)
-    {
+    Ok(words)
+}
+
+/// The options with which `backup verify` reaches the member's cluster.
+fn comparison_words(line: &Line<'_>, member: &LocalMember, config: Option<&Path>) -> Vec<OsString> {
+    let mut words = vec![format!("--{COMPARE}").into()];
+    if let Some(cluster) = kvorum_runtime::cluster_in(&member.options.data_dir) {
         words.push(format!("--member-of={cluster}").into());
     }
-    Ok(words)
+    // In a member's container, the environment has its endpoint.
+    if config.is_some() || line.source("endpoints").is_none() {
+        words.extend(connection_words(line, member, config));
+    }
+    words
 }

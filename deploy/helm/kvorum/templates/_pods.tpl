@@ -64,17 +64,24 @@ spec:
 {{- end }}
 
 {{/*
+The members by name, because the Service leads only to those that are ready. Takes root, and optionally the number of
+members.
+*/}}
+{{- define "kvorum.endpoints" -}}
+{{- $root := .root -}}
+{{- range $ordinal := until (.members | default (include "kvorum.size" $root) | int) -}}
+{{- if $ordinal }},{{ end -}}
+{{ include "kvorum.scheme" $root }}://{{ include "kvorum.fullname" $root }}-{{ $ordinal }}.{{ include "kvorum.domain" $root }}:2379
+{{- end -}}
+{{- end }}
+
+{{/*
 A container that runs a client command. Takes root, name and args, and optionally more env and mounts, and the number
 of members to call.
 */}}
 {{- define "kvorum.jobContainer" -}}
 {{- $root := .root -}}
 {{- $name := include "kvorum.fullname" $root -}}
-{{- $endpoints := list -}}
-{{- range until (.members | default (include "kvorum.size" $root) | int) -}}
-{{- $url := printf "%s://%s-%d.%s:2379" (include "kvorum.scheme" $root) $name . (include "kvorum.domain" $root) -}}
-{{- $endpoints = append $endpoints $url -}}
-{{- end -}}
 {{- $mounts := .mounts | default list -}}
 {{- if include "kvorum.clientSecret" $root -}}
 {{- $mounts = append $mounts (dict "name" "client-tls" "mountPath" "/tls/client" "readOnly" true) -}}
@@ -83,9 +90,8 @@ of members to call.
   {{- include "kvorum.container" $root | nindent 2 }}
   args: {{ toJson .args }}
   env:
-    # The members by name, because the Service leads only to those that are ready.
     - name: KVORUM_ENDPOINTS
-      value: {{ join "," $endpoints }}
+      value: {{ include "kvorum.endpoints" . }}
     {{- include "kvorum.clientTlsEnv" $root | indent 4 }}
     {{- if $root.Values.auth.enabled }}
     - name: ROOT_PASSWORD

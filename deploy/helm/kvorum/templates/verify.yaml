@@ -1,6 +1,7 @@
 {{- $verify := .Values.backup.verify | default dict }}
 {{- if and .Values.backup.to $verify.schedule }}
 # Restores the backup in a pod of its own, so that it takes neither memory nor disk from a member.
+# It gets no password. With authentication and without a client certificate, it can still find that the backup is stale.
 apiVersion: batch/v1
 kind: CronJob
 metadata:
@@ -23,7 +24,8 @@ spec:
           containers:
             - name: verify
               {{- include "kvorum.container" . | nindent 14 }}
-              args: {{ list "backup" "verify" (include "kvorum.location" .Values.backup.to) "--scratch=/scratch" | toJson }}
+              {{- $endpoints := printf "--endpoints=%s" (include "kvorum.endpoints" (dict "root" .)) }}
+              args: {{ list "backup" "verify" (include "kvorum.location" .Values.backup.to) "--scratch=/scratch" $endpoints | toJson }}
               {{- with .Values.backup.s3.existingSecret }}
               envFrom:
                 - secretRef: {name: {{ quote . }}}
@@ -31,6 +33,7 @@ spec:
               env:
                 - {name: TMPDIR, value: /scratch}
                 {{- include "kvorum.backupEnv" . | indent 16 }}
+                {{- include "kvorum.clientTlsEnv" . | indent 16 }}
                 {{- with .Values.extraEnv }}
                 {{- toYaml . | nindent 16 }}
                 {{- end }}
@@ -39,6 +42,9 @@ spec:
               volumeMounts:
                 - {name: verify-scratch, mountPath: /scratch}
                 {{- include "kvorum.backupMounts" . | indent 16 }}
+                {{- if include "kvorum.clientSecret" . }}
+                - {name: client-tls, mountPath: /tls/client, readOnly: true}
+                {{- end }}
                 {{- /* Such as the authority of a private S3. Claims are left to the members. */}}
                 {{- $files := list }}
                 {{- range $volume := .Values.extraVolumes }}
@@ -55,6 +61,7 @@ spec:
             - name: verify-scratch
               {{- toYaml ($verify.scratch | default (dict "emptyDir" dict)) | nindent 14 }}
             {{- include "kvorum.backupVolumes" . | indent 12 }}
+            {{- include "kvorum.clientTlsVolume" . | indent 12 }}
             {{- range $files }}
             - {{ toJson . }}
             {{- end }}

@@ -1,5 +1,6 @@
 //! The findings about the continuous backup. A cluster without one has none.
 
+use kvorum_api::activity::BACKUP_AGE_MAX_MS;
 use kvorum_api::condition::Condition;
 use kvorum_proto::current::finding::Severity::{Critical, Warning};
 use kvorum_proto::current::{BackupStatus, Finding, MemberReport};
@@ -8,7 +9,6 @@ use super::conditions::has;
 use super::{HOUR_MS, finding, name, span};
 
 /// As in `deploy/alerts.yaml`.
-const AGE_MAX_MS: u64 = 60_000;
 const UNVERIFIED_MAX_MS: u64 = 8 * 24 * HOUR_MS;
 
 /// The view of the member that knows the newest moment.
@@ -78,8 +78,9 @@ pub(super) fn unset(report: &MemberReport, reports: &[MemberReport]) -> Option<F
 }
 
 pub(super) fn stale(reports: &[MemberReport]) -> Option<Finding> {
-    let (_, backup) = freshest(reports)
-        .filter(|(report, backup)| backup.age_ms > AGE_MAX_MS && !has(report, Condition::BackupDamaged))?;
+    let (_, backup) = freshest(reports).filter(|(report, backup)| {
+        backup.age_ms > BACKUP_AGE_MAX_MS && !has(report, Condition::BackupDamaged)
+    })?;
     let problem = match backup.revision {
         0 => "The backup has no known restore point.".to_owned(),
         revision => format!(
