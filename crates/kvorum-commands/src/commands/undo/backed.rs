@@ -3,7 +3,7 @@
 //! Reading the backup takes long, and the cluster may compact the plan's revision meanwhile. The plan then reads the present
 //! keys, and the backup tells which of them have changed since that revision. The writes need no history.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -21,9 +21,10 @@ use kvorum_client::proto::etcd::{
     Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
 };
 use kvorum_client::proto::mvcc::KeyValue;
-use kvorum_client::proto::v1::UndoRequest;
+use kvorum_client::proto::v1::{PermitsRequest, UndoRequest};
 use kvorum_client::{Client, Code, Error};
 use kvorum_model::KeyRange;
+use kvorum_options::backup::BackupMoment;
 use kvorum_runtime::restore::{Past, SavedHistory};
 
 use super::{UndoArgs, saved};
@@ -44,7 +45,10 @@ pub(super) struct Backed {
     /// The parts of the prefix that the user may read, in order.
     parts: Vec<KeyRange>,
     is_restricted: bool,
+    may_write_all: bool,
     include_leased: bool,
+    /// Whether `--until` names a moment in the source. With `now`, the mistake also includes changes that the backup still lacks.
+    has_end: bool,
     pub(super) past: Past,
     /// Holds the files of `past`.
     _scratch: Scratch,
@@ -70,7 +74,7 @@ impl Sides {
     }
 }
 
-/// The keys of one page whose sides differ.
+/// The keys of one page that the mistake has changed, and whose sides still differ.
 struct Differing {
     keys: BTreeMap<Bytes, Sides>,
     /// Empty after the last page.
@@ -90,6 +94,7 @@ impl Backed {
         };
         // This also finds out early whether the user may read the keys.
         let readable = count(&client, &range_request(&range, 0, 0)).await?;
+        let caller = client.inspect().permits(PermitsRequest::default()).await?;
         let newest = readable.revision;
         let revision = args.plan_rev.unwrap_or(newest);
         if revision > newest {
@@ -120,6 +125,7 @@ impl Backed {
         Ok(Backed {
             client,
             is_restricted: readable.parts.is_some(),
+            may_write_all: caller.is_admin || !caller.is_auth_enabled,
             parts: match readable.parts {
                 Some(parts) => parts
                     .into_iter()
@@ -128,6 +134,7 @@ impl Backed {
                 None => vec![range],
             },
             include_leased: args.include_leased,
+            has_end: backup::moment_of(args.until) != BackupMoment::Newest,
             past,
             _scratch: scratch,
             revision,
@@ -185,11 +192,26 @@ impl Backed {
         keys.retain(|key, sides| {
             next.as_ref().is_none_or(|next| key < next) && !is_same(sides.before.as_ref(), sides.now.as_ref())
         });
+        let mut changed = BTreeMap::new();
+        for (key, sides) in keys {
+            if self.is_part_of_mistake(&key, sides.before.as_ref())? {
+                changed.insert(key, sides);
+            }
+        }
         let next_part = self.parts.get(part + 1).map(|part| part.key.clone());
         Ok(Some(Differing {
-            keys,
+            keys: changed,
             next: next.or(next_part).unwrap_or_default(),
         }))
+    }
+
+    /// As in a member's plan, a key that is the same at both ends of the mistake is left alone, whatever happened to it later.
+    fn is_part_of_mistake(&self, key: &Bytes, before: Option<&KeyValue>) -> Result<bool, Failure> {
+        if !self.has_end {
+            return Ok(true);
+        }
+        let ended = self.past.record_at_until(key).map_err(failure)?;
+        Ok(!is_same(before, ended.map(KeyValue::from).as_ref()))
     }
 
     async fn differing_now(&self, start: &Bytes) -> Result<Differing, Failure> {
@@ -264,6 +286,7 @@ impl Backed {
     async fn steps(&self, page: Differing, force: bool) -> Result<UndoResponse, Failure> {
         let mut steps = Vec::new();
         let mut leases = BTreeMap::new();
+        let forbidden = self.forbidden(&page).await?;
         for (key, sides) in page.keys {
             let Some(planned) = self.planned.get(&key) else {
                 continue;
@@ -279,6 +302,7 @@ impl Backed {
             }
             let is_leased = now.as_ref().is_some_and(|kv| kv.lease != 0);
             let verdict = match leases.get(&lease) {
+                _ if forbidden.contains(&key) => Verdict::NotPermitted,
                 _ if has_changed => Verdict::ChangedMeanwhile,
                 Some(false) => Verdict::LeaseEnded,
                 // As in a member's plan, the lease in `after` is the reason.
@@ -299,6 +323,23 @@ impl Backed {
             is_restricted: self.is_restricted,
             ..UndoResponse::default()
         })
+    }
+
+    /// The keys of a page that the user may not write.
+    async fn forbidden(&self, page: &Differing) -> Result<BTreeSet<Bytes>, Error> {
+        if self.may_write_all {
+            return Ok(BTreeSet::new());
+        }
+        let answers = stream::iter(page.keys.keys()).map(|key| async move {
+            let request = PermitsRequest {
+                key: key.clone(),
+                ..PermitsRequest::default()
+            };
+            let permits = self.client.inspect().permits(request).await?;
+            Ok::<_, Error>(permits.write_by.is_empty().then(|| key.clone()))
+        });
+        let forbidden: Vec<Option<Bytes>> = answers.buffered(WRITES_AT_ONCE).try_collect().await?;
+        Ok(forbidden.into_iter().flatten().collect())
     }
 
     /// A key's state in the cluster, with its author if the backup has the change that led to it.

@@ -38,6 +38,8 @@ pub struct Past {
     /// Why `moment` or `until` may differ from the times that were asked for.
     pub warnings: Vec<String>,
     before: ReadView<LsmStore>,
+    /// It has the revision of `until`, which `after` may have compacted.
+    at_until: ReadView<LsmStore>,
     after: ReadView<LsmStore>,
     changes: ChangedKeys,
     _machine: StateMachine<LsmStore>,
@@ -92,6 +94,7 @@ impl SavedHistory {
             end: self.end(),
             warnings: Vec::new(),
             before: self.view(),
+            at_until: self.view(),
             after: self.view(),
             changes,
             _machine: self.machine,
@@ -136,12 +139,14 @@ impl Backup {
             Ok(reached.point)
         };
         let until = until.map(|until| follow(until.plan.stop)).transpose()?;
+        let at_until = reader.view();
         Ok(Past {
             moment: start.point,
             until,
             end: follow(Stop::Revision(last))?,
             warnings,
             before,
+            at_until,
             after: reader.view(),
             changes,
             _machine: replay.into_machine(),
@@ -172,6 +177,18 @@ impl Past {
         self.before
             .page(range, self.moment.revision, records_max, PAGE_BYTES)
             .map_err(|error| ErrorKind::Target.because(error))
+    }
+
+    /// A key's record at `until`, or without it at the moment.
+    ///
+    /// # Errors
+    /// The scratch directory cannot be read.
+    pub fn record_at_until(&self, key: &Bytes) -> Result<Option<KeyValue>, Error> {
+        let revision = self.until.unwrap_or(self.moment).revision;
+        let page = self
+            .at_until
+            .page(&KeyRange::point(key.clone()), revision, 1, PAGE_BYTES);
+        Ok(page.map_err(|error| ErrorKind::Target.because(error))?.kvs.pop())
     }
 
     /// The author of the change that a key's [`Fate::last`] names, if it has one.
