@@ -2,6 +2,7 @@
 //!
 //! Until the proposal, the command writes only a stage beside the member's data. After it, the members need the command no more.
 
+mod accounts;
 mod collect;
 mod decision;
 mod evidence;
@@ -19,9 +20,11 @@ use std::fs::File;
 use std::path::Path;
 
 use kvorum_api::activity::now_ms;
+use kvorum_mvcc::exchange::Accounts;
 use kvorum_options::MemberOptions;
 use kvorum_options::backup::BackupMoment;
 
+pub use self::accounts::AccountChoice;
 use self::collect::WriterWatch;
 use self::decision::{location, members, sites};
 use self::evidence::{BackupWriter, Evidence, SourceState};
@@ -36,6 +39,7 @@ use crate::bootstrap::discovery;
 use crate::bootstrap::restore::Progress;
 use crate::bootstrap::restore::successor::Staged;
 use crate::directory::incarnation;
+use crate::participant::policy::Policy;
 use crate::succession::switch;
 
 /// What the operator asks for.
@@ -49,12 +53,20 @@ pub struct Request {
     pub lost: Vec<String>,
     /// Accept a source of another cluster, one that was recovered before, and the doubts of the plan.
     pub force: bool,
+    /// Whose accounts the cluster gets, if those of the source are not the newest.
+    pub accounts: Option<AccountChoice>,
 }
 
 impl Request {
     /// Whether the operator has chosen a state, and so accepts that later writes are discarded.
     fn is_chosen(&self) -> bool {
         self.at.is_some() || self.from.is_some()
+    }
+
+    /// Whether the newest accounts are worth a second restore. A backup without `at` is loaded up to its end anyway.
+    fn needs_newest_accounts(&self) -> bool {
+        let is_end_of_backup = self.at.is_none() && matches!(self.from, Some(Given::Location(_)));
+        !is_end_of_backup && self.accounts != Some(AccountChoice::Source)
     }
 }
 
@@ -71,6 +83,12 @@ pub trait Operator {
 
     /// Proves the role `root` to the members at these client URLs.
     fn authorize(&mut self, client_urls: Vec<String>) -> Result<(), String>;
+
+    /// Asks whose accounts the cluster gets. Returns `None` if nobody can be asked.
+    fn choose_accounts(&mut self) -> Result<Option<AccountChoice>, String>;
+
+    /// Whether the command only shows the plan.
+    fn is_dry_run(&self) -> bool;
 
     /// Returns whether to go on.
     fn confirm(&mut self, question: &str, consent: Consent) -> Result<bool, String>;
@@ -96,8 +114,14 @@ pub fn run(
         return Ok(());
     };
     prepared.plan.lines.iter().for_each(|line| operator.tell(line));
+    let mut choice = request.accounts;
+    if choice.is_none() && prepared.plan.accounts.differing.is_some() && !operator.is_dry_run() {
+        choice = operator.choose_accounts()?;
+        // Without an answer, the command ends before its last question.
+        prepared.plan.accounts.resolve(&prepared.source.policy, choice)?;
+    }
     match operator.confirm(prepared.question.trim_end(), prepared.plan.consent)? {
-        true => carry_out(host, request, prepared, operator),
+        true => carry_out(host, request, choice, prepared, operator),
         false => Ok(()),
     }
 }
@@ -199,19 +223,23 @@ fn prepare(
 
     // A slow member gets a second chance, and the source may have named further members.
     collect::inspect(host, &survey, &mut inspections);
-    let evidence = Evidence {
+    let mut evidence = Evidence {
         options,
         request,
         survey: &survey,
         backup,
         source: &source,
         inspections,
+        backed_up: None,
         old_addresses: collect::old_addresses(host, &survey, &members::unasked(&survey, &source)),
         sites: collect::sites(host, &sites::known(&survey, &source)),
         writer: watch.map_or(Ok(BackupWriter::Absent), |watch| {
             await_watch(host, watch, operator)
         })?,
     };
+    if request.needs_newest_accounts() && decision::lacks_newest_accounts(&evidence) {
+        evidence.backed_up = read_backed_up_policy(&evidence, &sources, &room, &stage, operator);
+    }
     let plan = decision::decide(&evidence, successor)?;
     let revision = source.history.revision;
     let question = format!(
@@ -227,6 +255,35 @@ fn prepare(
         staged,
         stage,
     }))
+}
+
+/// A recovery goes on without this policy, and its plan says so.
+fn read_backed_up_policy(
+    evidence: &Evidence<'_>,
+    sources: &Sources,
+    room: &Room,
+    stage: &Stage,
+    operator: &mut impl Operator,
+) -> Option<Policy> {
+    let read = operator.show(|progress| {
+        let scratch = tempfile::tempdir_in(&stage.dir).map_err(|error| error.to_string())?;
+        room.guard(evidence.survey, scratch.path(), progress, |progress| {
+            sources
+                .policy_after(
+                    evidence.options,
+                    &evidence.source.history,
+                    scratch.path(),
+                    progress,
+                )
+                .map_err(|error| error.to_string())
+        })
+    });
+    read.unwrap_or_else(|why| {
+        operator.tell(&format!(
+            "warning: cannot read the newest accounts from the backup: {why}"
+        ));
+        None
+    })
 }
 
 fn await_watch(
@@ -250,9 +307,28 @@ fn check_still_leaderless(host: &Host, operator: &mut impl Operator) -> Result<(
     }
 }
 
+/// The accounts that replace those of the source. A cluster with a leader may have changed its own since the plan.
+fn final_accounts(
+    host: &Host,
+    latest: &Survey,
+    plan: &mut Plan,
+    source: &SourceState,
+    choice: Option<AccountChoice>,
+) -> Result<Option<Accounts>, String> {
+    if latest.has_leader() {
+        let mut inspections = BTreeMap::new();
+        collect::inspect(host, latest, &mut inspections);
+        if let Some((_, newest)) = accounts::of_members(latest, &inspections) {
+            plan.accounts.compare(newest, &source.policy);
+        }
+    }
+    plan.accounts.resolve(&source.policy, choice)
+}
+
 fn carry_out(
     host: Host,
     request: &Request,
+    choice: Option<AccountChoice>,
     prepared: Prepared,
     operator: &mut impl Operator,
 ) -> Result<(), String> {
@@ -262,7 +338,7 @@ fn carry_out(
         mut sources,
         source,
         stage,
-        staged,
+        mut staged,
         ..
     } = prepared;
     let options = &host.options;
@@ -271,6 +347,11 @@ fn carry_out(
     plan.check_still_valid(&latest, request)?;
     sources.reread_notice()?;
     location::check_still_undisputed(&latest, &sources.backup, &plan)?;
+    if let Some(accounts) = final_accounts(&host, &latest, &mut plan, &source, choice)? {
+        staged
+            .replace_accounts(&accounts)
+            .map_err(|error| error.to_string())?;
+    }
     let terms = latest
         .replicas()
         .map(|replica| replica.term)

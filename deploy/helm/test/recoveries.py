@@ -85,6 +85,6 @@ def recoveries(release: Release) -> None:
         recover(release, 2)
         expect_state(release, value)
 
-    recover(release, 0, f"--at={first}")
+    recover(release, 0, f"--at={first}", "--accounts=newest")
     expect_state(release, "first")
     output(release.pod(1).execute("kvorum", "backup", "verify"))

@@ -4,7 +4,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
 use kvorum_cli::moment::{self, Moment};
@@ -12,7 +12,7 @@ use kvorum_cli::password::{UserArg, parse_user};
 use kvorum_cli::progress;
 use kvorum_client::proto::etcd::AuthUserListRequest;
 use kvorum_runtime::Progress;
-use kvorum_runtime::recover::{self, Consent, Given, Operator, Request};
+use kvorum_runtime::recover::{self, AccountChoice, Consent, Given, Operator, Request};
 
 use crate::TIMEOUT;
 use crate::commands::backup::moment_of;
@@ -24,6 +24,23 @@ const AFTER_HELP: &str = "\
 Run it on the machine of one member, while the other members run or wait. It shows what will be lost before it changes anything. \
 Old data is set aside, and the settings and the location of the backup stay. The cluster continues at a higher revision, without the \
 history, so that watchers start over. To create a copy of a cluster, use `kvorum restore`.";
+
+#[derive(Clone, Copy, ValueEnum)]
+enum AccountsArg {
+    /// Keep those that the cluster had last. After a break-in, they include the intruder's
+    Newest,
+    /// Take those of the source. Deleted users and old passwords come back
+    Source,
+}
+
+impl From<AccountsArg> for AccountChoice {
+    fn from(choice: AccountsArg) -> AccountChoice {
+        match choice {
+            AccountsArg::Newest => AccountChoice::Newest,
+            AccountsArg::Source => AccountChoice::Source,
+        }
+    }
+}
 
 /// Restore this cluster in place, after a quorum loss or to an earlier time
 #[derive(Args)]
@@ -39,6 +56,9 @@ pub struct RecoverArgs {
     /// Backup, snapshot or data directory to recover from [default: the newest of the cluster's backup and its members]
     #[arg(long, value_name = "LOCATION")]
     from: Option<PathBuf>,
+    /// Users, roles and state of authentication of the recovered cluster. Needed only if those of the source are not the newest
+    #[arg(long, value_enum, value_name = "WHICH")]
+    accounts: Option<AccountsArg>,
     /// Members whose machines are gone for good, comma-separated. If they still run, this can cause a split brain
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     lost: Vec<String>,
@@ -77,6 +97,7 @@ pub fn run(args: RecoverArgs) -> Result<(), Failure> {
         from,
         lost: args.lost.clone(),
         force: args.force,
+        accounts: args.accounts.map(AccountChoice::from),
     };
     let options = member.options.clone();
     let mut terminal = Terminal {
@@ -123,6 +144,28 @@ impl Operator for Terminal {
         proved.map_err(|why| {
             format!("without mTLS between the members, a recovery needs --user with the role root: {why}")
         })
+    }
+
+    fn choose_accounts(&mut self) -> Result<Option<AccountChoice>, String> {
+        if self.args.yes || !guard::can_ask() {
+            return Ok(None);
+        }
+        let mut out = io::stdout();
+        let mut answer = String::new();
+        write!(
+            out,
+            "Which accounts should the recovered cluster have? [newest/source] "
+        )
+        .and_then(|()| out.flush())
+        .and_then(|()| io::stdin().read_line(&mut answer))
+        .map_err(|error| format!("nothing was changed, because the terminal has failed: {error}"))?;
+        Ok(AccountsArg::from_str(answer.trim(), true)
+            .ok()
+            .map(AccountChoice::from))
+    }
+
+    fn is_dry_run(&self) -> bool {
+        self.args.dry_run
     }
 
     fn confirm(&mut self, question: &str, consent: Consent) -> Result<bool, String> {

@@ -3,12 +3,35 @@
 use std::sync::Arc;
 
 use kvorum_model::{Access, Permission, ROOT_ROLE};
+use kvorum_store::StoreError;
 
 use super::{AuthChange, AuthState, ROLE, USER, User, Write, name_key, role_record, user_record};
 use crate::exchange::{Account, Accounts};
+use crate::follow::codec::{put_accounts, read_accounts};
+use crate::records::Fields;
+
+impl Accounts {
+    /// The bytes in which a standby gets them too.
+    pub fn encode(&self) -> Vec<u8> {
+        let mut out = Vec::new();
+        put_accounts(&mut out, self);
+        out
+    }
+
+    /// The inverse of [`Accounts::encode`].
+    ///
+    /// # Errors
+    /// The bytes are malformed.
+    pub fn decode(bytes: &[u8]) -> Result<Accounts, StoreError> {
+        let mut fields = Fields(bytes);
+        let accounts = read_accounts(&mut fields)?;
+        fields.end().map(|()| accounts)
+    }
+}
 
 impl AuthState {
-    pub(crate) fn accounts(&self) -> Accounts {
+    /// All users and roles, with the hashes of the passwords.
+    pub fn accounts(&self) -> Accounts {
         let users = self.users.iter().map(|(name, user)| Account {
             name: name.clone(),
             password: (!user.no_password).then(|| user.password.clone()),

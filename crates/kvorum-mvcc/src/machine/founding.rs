@@ -7,6 +7,7 @@ use kvorum_model::{MemberRecord, Revision};
 use kvorum_store::{Batch, Store, StoreError};
 
 use super::StateMachine;
+use crate::exchange::Accounts;
 use crate::follow::Following;
 use crate::records::Write;
 use crate::site::chain::{Chain, checkpoint_key, checkpoints};
@@ -80,6 +81,18 @@ impl<S: Store> StateMachine<S> {
         self.core.configuration = founding.configuration.clone();
         self.store.write(Batch { writes, mark })?;
         self.cluster_version += 1;
+        self.publish();
+        Ok(())
+    }
+
+    /// Replaces the users and roles of a state that is about to begin another cluster. Nobody reads it meanwhile.
+    pub fn replace_accounts(&mut self, accounts: &Accounts) -> Result<(), StoreError> {
+        let mut writes = Vec::new();
+        // No member has a token of this state yet.
+        let auth = self.core.auth.replaced(accounts, &mut writes, &mut Vec::new());
+        self.core.auth = Arc::new(auth);
+        let mark = self.core.state.index;
+        self.store.write(Batch { writes, mark })?;
         self.publish();
         Ok(())
     }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_api::admin::etcd_ids::first_8;
 use kvorum_model::{Access, KeyRange, Permission};
+use kvorum_mvcc::exchange::Accounts;
 use kvorum_mvcc::{AuthState, ClusterState};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -18,9 +19,12 @@ pub(crate) struct Policy {
     pub(crate) users: BTreeMap<String, BTreeSet<String>>,
     /// The permissions of each role.
     pub(crate) roles: BTreeMap<String, BTreeSet<String>>,
-    /// A fingerprint of each user's salted hash. Without the salt, it is of no use for guessing the password.
+    /// A fingerprint of each user's password hash.
     pub(crate) passwords: BTreeMap<String, u64>,
     pub(crate) settings: BTreeMap<String, String>,
+    /// The exact accounts, so that a recovery can keep them. Version 0.7.0 sends none.
+    #[serde(default, with = "encoded")]
+    pub(crate) accounts: Accounts,
 }
 
 impl Policy {
@@ -34,9 +38,10 @@ impl Policy {
             let permissions = auth.role(role).unwrap_or_default();
             (escaped(role), permissions.iter().map(describe).collect())
         });
-        let passwords = auth.users().filter_map(|user| {
-            let hash = auth.password(user).ok()?;
-            Some((escaped(user), first_8(&Sha256::digest(hash.0))))
+        let accounts = auth.accounts();
+        let passwords = accounts.users.iter().map(|user| {
+            let hash = user.password.clone().unwrap_or_default();
+            (escaped(&user.name), first_8(&Sha256::digest(hash.0)))
         });
         Policy {
             has_auth: auth.is_enabled(),
@@ -44,7 +49,34 @@ impl Policy {
             roles: roles.collect(),
             passwords: passwords.collect(),
             settings: settings(cluster),
+            accounts,
         }
+    }
+
+    pub(crate) fn has_same_accounts(&self, other: &Policy) -> bool {
+        self.has_auth == other.has_auth
+            && self.users == other.users
+            && self.roles == other.roles
+            && self.passwords == other.passwords
+    }
+
+    /// Whether no user or role has ever existed, as after a bootstrap.
+    pub(crate) fn has_never_had_accounts(&self) -> bool {
+        self.users.is_empty() && self.roles.is_empty() && self.accounts.revision <= 1
+    }
+}
+
+mod encoded {
+    use kvorum_mvcc::exchange::Accounts;
+    use serde::de::Error;
+    use serde::{Deserialize, Deserializer, Serializer};
+
+    pub(super) fn serialize<S: Serializer>(accounts: &Accounts, out: S) -> Result<S::Ok, S::Error> {
+        out.serialize_bytes(&accounts.encode())
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(input: D) -> Result<Accounts, D::Error> {
+        Accounts::decode(&Vec::<u8>::deserialize(input)?).map_err(D::Error::custom)
     }
 }
 

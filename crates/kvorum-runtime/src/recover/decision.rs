@@ -17,6 +17,7 @@ mod tests;
 use kvorum_mvcc::FEATURE_LEVEL;
 use kvorum_options::MemberOptions;
 
+pub(super) use self::policy::lacks_newest_accounts;
 use super::Request;
 use super::evidence::{Evidence, OwnBackup, SourceState};
 use super::plan::Plan;
@@ -130,7 +131,7 @@ pub(super) fn decide(evidence: &Evidence<'_>, successor: Uuid) -> Result<Plan, S
     members::judge(evidence, &mut plan)?;
     sites::judge(evidence, &mut plan)?;
     losses::judge(evidence, &mut plan);
-    policy::judge(evidence, &mut plan);
+    policy::judge(evidence, &mut plan)?;
 
     let levels = survey.replicas().map(|replica| replica.feature_level);
     if levels.max().unwrap_or(source.feature_level) < FEATURE_LEVEL {

@@ -21,6 +21,8 @@ pub(super) struct Evidence<'a> {
     pub(super) source: &'a SourceState,
     /// By the names of the members that have answered in time.
     pub(super) inspections: BTreeMap<String, Inspection>,
+    /// The users and settings at the end of a backup that goes on after the source, if they were read.
+    pub(super) backed_up: Option<Policy>,
     pub(super) old_addresses: Vec<OldAddress>,
     /// The other sites that have answered.
     pub(super) sites: Vec<Card>,

@@ -3,6 +3,7 @@
 use kvorum_options::MemberOptions;
 
 use super::Request;
+use super::accounts::NewestAccounts;
 use super::survey::{Survey, list};
 use crate::succession::protocol::{self, Objection, Recovery, Refusal, Role, Standing, Uuid, check_majority};
 
@@ -23,6 +24,7 @@ pub(super) struct Plan {
     pub(super) consent: Consent,
     /// Whether the successor is expected to store its first full backup in the old location at once.
     pub(super) keeps_backup: bool,
+    pub(super) accounts: NewestAccounts,
 }
 
 impl Plan {
@@ -47,6 +49,7 @@ impl Plan {
             lines: Vec::new(),
             consent: Consent::Plain,
             keeps_backup: false,
+            accounts: NewestAccounts::default(),
         };
         if !request.lost.is_empty() {
             plan.warn(&format!(

@@ -327,18 +327,46 @@ impl Sources {
         Ok(state)
     }
 
-    /// The last members in a backup that goes on after `source`. After a takeover, they would be those of a copy.
+    /// The last members in a backup that goes on after `source`.
     fn members_after(&self, source: &History) -> Result<Option<Membership>, Error> {
+        match self.archive_after(source)? {
+            Some(archive) => Ok(archive.membership()?),
+            None => Ok(None),
+        }
+    }
+
+    /// A backup that goes on after `source`. After a takeover, its end would be that of a copy.
+    fn archive_after(&self, source: &History) -> Result<Option<&Archive>, Error> {
         for archive in self.archive.iter().chain(&self.named) {
             let is_later = match archive.uuid() == source.cluster {
                 true => history_of(archive)?.is_some_and(|last| last.index > source.index),
                 false => archive.predecessors().contains(&source.cluster),
             };
             if is_later && archive.takeover()?.is_none() {
-                return Ok(archive.membership()?);
+                return Ok(Some(archive));
             }
         }
         Ok(None)
+    }
+
+    /// The users and settings at the end of a backup that goes on after `source`. This restores that state in `scratch`.
+    pub(super) fn policy_after(
+        &self,
+        options: &MemberOptions,
+        source: &History,
+        scratch: &Path,
+        progress: Progress<'_>,
+    ) -> Result<Option<Policy>, Error> {
+        let Some(archive) = self.archive_after(source)? else {
+            return Ok(None);
+        };
+        let newest = Backup::new(archive, BackupMoment::Newest)?;
+        let staged = Staged::load(options, Source::Backup(&newest), scratch, progress)?;
+        let machine = staged.machine();
+        Ok(Some(Policy::of(
+            &machine.reader().view().auth(),
+            &machine.cluster(),
+        )))
     }
 
     /// The highest revision that a client is known to have seen, and its time.

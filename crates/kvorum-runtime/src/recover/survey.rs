@@ -223,6 +223,11 @@ impl Survey {
         self.reports.iter().any(|report| report.standing.has_leader)
     }
 
+    pub(super) fn leader(&self) -> Option<&Report> {
+        let leads = |report: &&Report| report.data.running().is_some_and(|running| running.leads);
+        self.reports.iter().find(leads)
+    }
+
     /// Either the other voters cannot be reached from here, or they have failed so recently that the rest have not noticed.
     fn has_leader_of_minority(&self) -> bool {
         let voters = self.seats.iter().filter(|(_, seat)| seat.role == Role::Voter);
@@ -284,11 +289,7 @@ impl Survey {
         let cluster = self.clusters().first().map_or("The cluster".to_owned(), |uuid| {
             format!("Cluster {}", short(*uuid))
         });
-        let leader = self
-            .reports
-            .iter()
-            .find(|report| report.data.running().is_some_and(|running| running.leads));
-        let mut lines = vec![match leader {
+        let mut lines = vec![match self.leader() {
             Some(leader) => format!(
                 "{cluster} is working, and its leader is {}.",
                 leader.standing.name

@@ -7,6 +7,7 @@ use std::time::SystemTime;
 use kvorum_api::activity::now_ms;
 use kvorum_backup::Point;
 use kvorum_model::MemberRecord;
+use kvorum_mvcc::exchange::Accounts;
 use kvorum_mvcc::{LsmStore, StateMachine};
 use kvorum_options::MemberOptions;
 use kvorum_raft::Configuration;
@@ -134,6 +135,10 @@ impl Staged {
 
     pub(crate) fn machine(&self) -> &StateMachine<LsmStore> {
         &self.state.machine
+    }
+
+    pub(crate) fn replace_accounts(&mut self, accounts: &Accounts) -> Result<(), Error> {
+        Ok(self.state.machine.replace_accounts(accounts)?)
     }
 
     /// Gives the state the successor's members, and a revision above `newest`. The stage is then complete and durable.

@@ -7,7 +7,7 @@ use crate::participant::message::{Data, Inspection, ReplicaReport, Report, Runni
 use crate::participant::policy::Policy;
 use crate::recover::evidence::{BackupWriter, FoundBackup, Occupant, OldAddress};
 use crate::recover::survey::{Presumed, voters};
-use crate::recover::{Consent, Given};
+use crate::recover::{AccountChoice, Consent, Given};
 use crate::succession::history::History;
 use crate::succession::journal::Dataset;
 use crate::succession::protocol::{Position, Role, Seats};
@@ -22,6 +22,7 @@ struct Scene {
     backup: OwnBackup,
     source: SourceState,
     policies: BTreeMap<String, Policy>,
+    backed_up: Option<Policy>,
     /// What answers at the stored addresses that the settings no longer have.
     occupant: Occupant,
     writer: BackupWriter,
@@ -99,6 +100,7 @@ impl Scene {
                 ..SourceState::default()
             },
             policies: BTreeMap::new(),
+            backed_up: None,
             occupant: Occupant::Nobody,
             writer: BackupWriter::Absent,
         }
@@ -194,6 +196,7 @@ impl Scene {
                 .into_iter()
                 .map(|(name, policy)| (name, inspection(policy)))
                 .collect(),
+            backed_up: self.backed_up,
             old_addresses: unasked
                 .map(|(name, address)| OldAddress {
                     name,
@@ -507,6 +510,7 @@ fn plan_names_users_permissions_and_settings() {
         roles: grants(&[("app", "read")]),
         passwords: [("ann".to_owned(), 1)].into(),
         settings: [("history".to_owned(), "1h".to_owned())].into(),
+        ..Policy::default()
     };
     scene.policies.insert("a".to_owned(), present);
     scene.source.policy = Policy {
@@ -515,6 +519,7 @@ fn plan_names_users_permissions_and_settings() {
         roles: grants(&[("app", "write")]),
         passwords: [("ann".to_owned(), 2)].into(),
         settings: [("history".to_owned(), "5m".to_owned())].into(),
+        ..Policy::default()
     };
     let expected = [
         "users come back: leaver (root)",
@@ -534,9 +539,67 @@ fn plan_names_users_permissions_and_settings() {
         scene.source.policy.roles = grants(&[("app", "write")]);
         scene.plans(
             Consent::Plain,
-            &["the source has the users leaver (root)", "the roles app (write)"],
+            &[
+                "were not read",
+                "has the users leaver (root)",
+                "the roles app (write)",
+            ],
         );
     }
+}
+
+/// A policy with one administrator, whose accounts have this revision.
+fn policy_of(user: &str, revision: u64) -> Policy {
+    let mut policy = Policy {
+        has_auth: true,
+        users: grants(&[(user, "root")]),
+        ..Policy::default()
+    };
+    policy.accounts.revision = revision;
+    policy
+}
+
+#[test]
+fn other_accounts_than_the_newest_need_a_choice_that_ends_all_tokens() {
+    let mut of_leader = Scene::with_leader(last(), false);
+    of_leader.policies.insert("a".to_owned(), policy_of("new", 9));
+    let mut of_backup = Scene::new();
+    of_backup.choose(early());
+    of_backup.backed_up = Some(policy_of("new", 9));
+    for mut scene in [of_leader, of_backup] {
+        let source = policy_of("leaver", 4);
+        scene.source.policy = source.clone();
+        scene.request.force = true;
+        let plan = scene.plans(Consent::Plain, &["come back: leaver", "`--accounts newest`"]);
+        assert!(
+            plan.accounts
+                .resolve(&source, None)
+                .unwrap_err()
+                .contains("--accounts")
+        );
+        for choice in [AccountChoice::Newest, AccountChoice::Source] {
+            let accounts = plan.accounts.resolve(&source, Some(choice)).unwrap();
+            assert_eq!(accounts.unwrap().revision, 10);
+        }
+    }
+}
+
+#[test]
+fn accounts_need_no_choice_unless_later_ones_are_known() {
+    let mut behind = Scene::with_survivor(early());
+    behind.policies.insert("a".to_owned(), policy_of("old", 2));
+    let mut unread = Scene::new();
+    unread.choose(early());
+    let bootstrapped = Scene::with_leader(last(), false);
+    for mut scene in [Scene::new(), behind, unread, bootstrapped] {
+        scene.source.policy = policy_of("ann", 4);
+        assert!(scene.plans(Consent::Plain, &[]).accounts.differing.is_none());
+    }
+
+    let mut unread = Scene::new();
+    unread.choose(early());
+    unread.request.accounts = Some(AccountChoice::Newest);
+    unread.refuses_even_with_force("`--accounts source`");
 }
 
 #[test]

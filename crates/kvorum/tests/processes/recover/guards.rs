@@ -188,7 +188,7 @@ async fn foreign_source_takeover_notice_and_missing_role_are_refused() {
     refuses(host, &format!("{from} --force --user app:secret"), "role root").await;
     recovers(
         host,
-        &format!("{from} --force --user root:secret"),
+        &format!("{from} --force --user root:secret --accounts source"),
         &[
             "from another cluster",
             "users vanish: app, root (root)",
