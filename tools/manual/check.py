@@ -62,6 +62,12 @@ def repository_faults(checkout: Path) -> Iterator[str]:
         yield from link_faults(checkout, origin, Link(path, anchor))
 
 
+def script_faults(checkout: Path) -> Iterator[str]:
+    """A shell would run what a secret in the member's variables happens to contain, and runbooks run as root."""
+    for page in git_grep(checkout, "--files-with-matches", r"(^|[ `;&])(\.|source) +/etc/kvorum\.env", "--", "*.md"):
+        yield f"{page}: the page runs /etc/kvorum.env as a script (kvorum's commands read that file themselves)"
+
+
 def summary_faults(checkout: Path) -> Iterator[str]:
     listed = {SUMMARY, *chapters(checkout)}
     for file in sorted(checkout.glob("docs/**/*.md")):
@@ -136,6 +142,7 @@ def main() -> None:
         *summary_faults(CHECKOUT),
         *repository_faults(CHECKOUT),
         *guarantee_faults(CHECKOUT),
+        *script_faults(CHECKOUT),
         *book_faults(book),
         *search_faults(CHECKOUT, book),
     ]

@@ -29,7 +29,8 @@ class Checks(unittest.TestCase):
     def faults(self, changes):
         checkout = self.directory(SOUND | changes)
         subprocess.run(["git", "init", "--quiet", checkout], check=True)
-        return [*check.summary_faults(checkout), *check.repository_faults(checkout), *check.guarantee_faults(checkout)]
+        checks = (check.summary_faults, check.repository_faults, check.guarantee_faults, check.script_faults)
+        return [fault for faults_of in checks for fault in faults_of(checkout)]
 
     def test_sound_manual_has_no_fault(self):
         self.assertEqual(self.faults({}), [])
@@ -40,7 +41,7 @@ class Checks(unittest.TestCase):
             ("NOTES.md", "[a](docs/README.md#gone)", "has no heading #gone"),
             ("src/kept.rs", "// docs/gone.md", "there is no docs/gone.md"),
             ("src/kept.rs", "// docs/README.md#gone", "has no heading #gone"),
-            (MOVED, '"docs/old.md" = "docs/gone.md"', "there is no docs/gone.md"),
+            ("NOTES.md", "`set -a && . /etc/kvorum.env`", "as a script"),
             ("docs/more/new.md", "# New", "not in the book"),
             ("docs/guarantees.md", "\n### Bare\n", "'Bare' names no test"),
             ("docs/guarantees.md", "[`helper`](../src/kept.rs)", "has no test helper"),
