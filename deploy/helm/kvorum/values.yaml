@@ -51,7 +51,8 @@ backup:
   keySecret: {}
   # For a directory: any source of a pod's volume that all members can mount at once.
   volume: {}
-  # A CronJob that restores the newest moment and checks it. It also gets extraEnv, and the Secrets and ConfigMaps of extraVolumes.
+  # A CronJob that restores the newest moment, checks it, and fails if it is stale or another cluster's.
+  # It also gets extraEnv, and the Secrets and ConfigMaps of extraVolumes.
   verify:
     # Empty: no CronJob.
     schedule: "17 3 * * *"

@@ -274,7 +274,7 @@ def _check_contents(api: Api) -> None:
     expect(all(0 < alert.count("job=") == alert.count(f'job="{job}"') for alert in alerts), f"not all are for {job}")
 
     verify = api.call("GET", f"/apis/batch/v1/namespaces/{NAMESPACE}/cronjobs/backup-kvorum-verify")
-    for needed in ("s3://backups/new", "KVORUM_BACKUP_KEY_FILE", "secretRef", "serviceAccountName"):
+    for needed in ("s3://backups/new", "--endpoints=", "KVORUM_BACKUP_KEY_FILE", "secretRef", "serviceAccountName"):
         expect(needed in json.dumps(verify["spec"]), f"the verification lacks {needed}")
 
     dashboard = api.call("GET", f"{CORE}/configmaps/metrics-kvorum-dashboard")["data"]["kvorum.json"]

@@ -19,7 +19,8 @@ pub const CONFIG_VARIABLE: &str = "KVORUM_CONFIG";
 pub const CONFIG_FILE: &str = "/etc/kvorum/kvorum.toml";
 
 // These three are as in `deploy/kvorum.service`.
-const ENV_FILE: &str = "/etc/kvorum.env";
+/// The variables of the installed member.
+pub const ENV_FILE: &str = "/etc/kvorum.env";
 const DATA_DIR: &str = "/var/lib/kvorum";
 const FORMER_DATA_DIR: &str = "data";
 

@@ -187,7 +187,7 @@ async fn forced_switch_fences_the_old_site_which_lists_its_changes_and_rejoins()
     done(&old, "put gone 1").await;
     let mut new = standby("b", dir.path(), &old).await;
     new.kill().await;
-    for words in ["put lost 2", "del gone"] {
+    for words in ["put lost 2", "del gone", "put lock held --ttl 1h"] {
         done(&old, words).await;
     }
     old.kill().await;
@@ -240,7 +240,10 @@ async fn forced_switch_fences_the_old_site_which_lists_its_changes_and_rejoins()
     finds(&old, "site-fenced").await;
     let file = dir.path().join("lost");
     let listed = done(&old, &format!("standby changes --export {}", file.display())).await;
-    assert_eq!(listed.stdout, "4\tPUT\tlost\n5\tDELETE\tgone\n");
+    assert_eq!(listed.stdout, "6\tPUT\tlock\n4\tPUT\tlost\n5\tDELETE\tgone\n");
+    assert!(listed.stderr.contains("left out 1 key"), "{listed:?}");
+    let exported = std::fs::read_to_string(&file).unwrap();
+    assert_eq!(exported, "{\"key\":\"lost\",\"value\":\"2\"}\n");
     done(&new, &format!("import {}", file.display())).await;
     done(&old, "standby rejoin --yes").await;
     caught_up(&old, &new).await;
