@@ -78,11 +78,11 @@ impl Privacy {
         };
         let kept = entry.mode() & (OWNER | group_mode);
         let mode = if !entry.is_dir() {
-            kept | group_mode & GROUP_READ
+            kept | (group_mode & GROUP_READ)
         } else if group_mode == 0 {
             kept
         } else if can_keep_setgid(self.group) {
-            kept | SETGID | group_mode & (GROUP_READ | GROUP_SEARCH)
+            kept | SETGID | (group_mode & (GROUP_READ | GROUP_SEARCH))
         } else {
             // Without that bit, new files would get another group. The files themselves are still restricted.
             return None;
