@@ -117,7 +117,10 @@ async fn three() -> (Cluster, Faults, SlowLink) {
         .push(format!("--advertise-peer={}", link.address));
     for member in &mut members {
         member.settings.push(format!("--initial-cluster={initial}"));
-        faults.start(member).await;
+        member.start_as(faults.command(member));
+    }
+    for member in &mut members {
+        member.wait_for_status().await;
     }
     let mut cluster = Cluster::of(members.into(), dir, turn);
     cluster.wait_for_setup().await;

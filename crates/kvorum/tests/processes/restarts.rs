@@ -330,6 +330,7 @@ async fn lone_survivor_serves_what_was_written_before_the_others_were_lost() {
             "snapshot",
             "save",
             file.to_str().unwrap(),
+            "--allow-stale",
             "--endpoints",
             &address,
         ];

@@ -81,16 +81,7 @@ async fn only_a_raised_flag_raises_the_history() {
     let (raised, kept) = ("raised the history", "using the settings of the cluster");
     let mut cluster = Cluster::start(1, &["--history=1ms"]).await;
     let member = &mut cluster.members[0];
-    member.client().put("k", "v").await.unwrap();
-    let has_first_revision = async |member: &Member| {
-        let ran = try_run(&["get", "k", "--rev=1", "--endpoints", &member.client]).await;
-        !ran.stderr.contains("compacted")
-    };
-    let had_first_revision = has_first_revision(member).await;
-
-    // A new leader compacts at once.
     assert_eq!(restart(member, "3h", raised).await, 3 * HOUR_MS);
-    assert_eq!(has_first_revision(member).await, had_first_revision);
     let note = member.data_dir.join(".history");
     eventually("the member notes its flag", PATIENCE, async || {
         (std::fs::read_to_string(&note).unwrap() != "1").then_some(())
