@@ -28,8 +28,9 @@ build: ## build bin/kvorum, and bin/raft-kv-store beside it
 	ln -sf kvorum bin/raft-kv-store
 
 run: build ## run one member: gRPC on 8080, HTTP on 9090, data in data/single
-	bin/raft-kv-store --id=node-1 --data-dir=data/single --listen-peer=127.0.0.1:8080 --advertise-peer=127.0.0.1:8080 \
-		--listen-client=127.0.0.1:8080,127.0.0.1:9090 --listen-client-optional=127.0.0.1:9091
+	KVORUM_LISTEN_CLIENT_OPTIONAL=$${KVORUM_LISTEN_CLIENT_OPTIONAL-127.0.0.1:9091} \
+		bin/raft-kv-store --id=node-1 --data-dir=data/single --listen-client=127.0.0.1:8080,127.0.0.1:9090 \
+		--listen-peer=127.0.0.1:8080 --advertise-peer=127.0.0.1:8080
 
 run-cluster: build ## start three members: gRPC on 8081-8083, HTTP on 9091-9093, data and logs in data/cluster
 	deploy/local-cluster start
