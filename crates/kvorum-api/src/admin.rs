@@ -4,5 +4,3 @@ pub mod etcd_ids;
 mod join_tokens;
 pub mod joining;
 pub mod operations;
-
-pub use crate::core::member_list;

@@ -9,5 +9,3 @@ pub mod routes;
 pub mod service;
 pub mod streamed;
 pub mod unary;
-
-pub use crate::{answering, context};

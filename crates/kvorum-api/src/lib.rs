@@ -2,8 +2,6 @@
 //! The services, sockets, threads and files are in other crates.
 //!
 //! The modules form layers, and each imports only from those below it. `LAYERS` at the end of this file lists the order.
-//!
-//! What version 0.3.0 exported keeps working. Newer items are internal to kvorum, and may change.
 
 // Clippy's `disallowed_methods` forbids reading the clock, but this crate needs the clock for request deadlines.
 #![allow(clippy::disallowed_methods)]
@@ -27,13 +25,10 @@ pub mod metrics;
 mod metrics_page;
 mod mutex;
 pub mod names;
-pub mod released;
 pub mod replica;
 pub mod space;
 pub mod time;
 pub mod versions;
-
-pub use released::paths::*;
 
 #[cfg(test)]
 mod tests {
@@ -62,32 +57,12 @@ mod tests {
         "admin",
         "grpc",
         "metrics_page",
-        "released",
-    ];
-
-    /// The only imports that point upward.
-    const EXCEPTIONS: &[&str] = &[
-        // These are the types of the two fields that ADR 25 describes.
-        "activity/mod.rs imports released::slots::ActivitySlots",
-        "replica/handle.rs imports released::slots::HandleSlots",
-        // These re-exports keep released names at their old paths.
-        "activity/mod.rs imports released::slots::AskPeer",
-        "activity/mod.rs imports released::slots::Surroundings",
-        "activity/mod.rs imports released::slots::answer_peer",
-        "activity/mod.rs imports released::slots::status_of_member",
-        "grpc/routes.rs imports released::Asked",
-        "metrics.rs imports released::PeerFigures",
-        "metrics.rs imports released::method::Method",
-        "replica/handle.rs imports released::StoreFigures",
-        "replica/local.rs imports released::Facts",
-        "replica/local.rs imports released::Seen",
     ];
 
     #[test]
     fn each_module_imports_only_from_lower_layers() {
         let layers = kvorum_testkit::Layers {
             modules: LAYERS,
-            exceptions: EXCEPTIONS,
             macros: &[("rpc", "methods")],
         };
         layers.check(env!("CARGO_MANIFEST_DIR"));

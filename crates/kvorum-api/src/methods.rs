@@ -275,17 +275,15 @@ pub static METHODS: &[MethodInfo] = &[
 static OF_PEERS: MethodInfo = operate("kvorum.v1.Peer", "*", Anyone)
     .audited(Never)
     .start(Always);
-/// Methods without a row, such as those of a program that embeds kvorum.
+/// Unknown methods.
 static UNLISTED: MethodInfo = operate("", "*", Anyone);
-static UNLISTED_WRITE: MethodInfo = write("", "*", Anyone).leader(LeaderNeed::Never);
 
-/// The row of a method. `is_write` applies only to a method without a row.
-pub(crate) fn describe(service: &str, name: &str, is_write: bool) -> &'static MethodInfo {
+/// The row of a method.
+pub(crate) fn describe(service: &str, name: &str) -> &'static MethodInfo {
     let mut rows = METHODS.iter();
     match rows.find(|row| row.name == name && row.service == service) {
         Some(row) => row,
         None if service.starts_with(OF_PEERS.service) => &OF_PEERS,
-        None if is_write => &UNLISTED_WRITE,
         None => &UNLISTED,
     }
 }

@@ -26,8 +26,6 @@ pub use self::peers::{PeerMetrics, Peers, Transfers};
 pub use self::watch_sends::{WatchSend, WatchSends};
 use crate::activity::Activity;
 use crate::methods::rpc::Rpc;
-#[allow(deprecated)]
-pub use crate::released::{PeerFigures, method::Method};
 
 /// A histogram of lease TTLs. As in etcd, the upper bounds of the buckets are powers of two, from 1 s to 2²³ s (97
 /// days).

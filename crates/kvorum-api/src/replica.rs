@@ -11,5 +11,3 @@ pub mod site_links;
 pub mod standby_checks;
 pub(crate) mod standby_refusal;
 pub mod watching;
-
-pub use crate::errors;

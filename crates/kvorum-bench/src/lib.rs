@@ -1,7 +1,5 @@
 //! `bench`: a load generator for etcd's gRPC API. It uses little CPU time, so that the servers are the bottleneck.
 //!
-//! What version 0.3.0 exported keeps working. Newer items are internal to kvorum, and may change.
-//!
 //! One thread drives all connections with a fixed number of concurrent calls, or at a fixed rate ([`driver`]), and checks every response
 //! (see [`load`]). A failed call or a wrong response is reported and makes the run fail.
 

@@ -1,7 +1,5 @@
 //! Histories and the checkers that judge them.
 //!
-//! What version 0.3.0 exported keeps working. Newer items are internal to kvorum, and may change.
-//!
 //! A test records what its clients did as a [`History`]; four checkers, each independent of the others,
 //! then say whether a correct store could have answered like that:
 //!

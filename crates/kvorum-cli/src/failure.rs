@@ -4,8 +4,6 @@ use std::fmt;
 use std::io::{self, IsTerminal};
 use std::process::ExitCode;
 
-#[allow(deprecated)]
-pub use crate::released::plain_words;
 use kvorum_client::Error;
 use kvorum_client::proto::{EtcdError, Reason};
 use kvorum_client::words::{CERTIFICATE_REQUIRED, SPEAKS_TLS, UNKNOWN_AUTHORITY};

@@ -1,6 +1,4 @@
 //! Shared code of the commands: options, output, progress, exit codes, locks, and parsers for text files, sizes, durations and times.
-//!
-//! What version 0.3.0 exported keeps working. Newer items are internal to kvorum, and may change.
 
 // Commands may use the clock and threads, which `clippy.toml` disallows elsewhere.
 #![allow(clippy::disallowed_methods)]
@@ -25,7 +23,6 @@ pub mod password;
 pub mod permitted;
 pub mod print;
 pub mod progress;
-mod released;
 pub mod scratch;
 pub mod stdin;
 pub mod text;

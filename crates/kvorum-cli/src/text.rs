@@ -9,8 +9,6 @@ use std::io::Read;
 use std::path::Path;
 
 use crate::failure;
-#[allow(deprecated)]
-pub use crate::released::suspicion;
 use crate::units::format_size;
 
 /// Maximum size of a file, in bytes.

@@ -12,6 +12,3 @@ pub(crate) mod json;
 pub(crate) mod objects;
 pub(crate) mod quota;
 pub(crate) mod words;
-
-#[allow(deprecated)]
-pub use crate::released::inspect::{Command, run};

@@ -1,7 +1,5 @@
 //! The client commands of `kvorum`, and its tools for backups and certificates. Each is a file in [`commands`]; the other
 //! modules are what they share.
-//!
-//! What version 0.3.0 exported keeps working. Newer items are internal to kvorum, and may change.
 
 // Commands may use the clock and threads, which `clippy.toml` disallows elsewhere.
 #![allow(clippy::disallowed_methods)]
@@ -23,7 +21,6 @@ mod neighbours;
 mod one_transaction;
 mod patience;
 mod range;
-mod released;
 mod runner;
 pub mod signals;
 mod site;
@@ -34,9 +31,7 @@ pub use diagnosis::CommandFuture;
 pub use kvorum_cli::args::{LONG_TIMEOUT, is_dash};
 pub use kvorum_cli::failure::revision_failure;
 pub use kvorum_cli::new_file;
-pub use kvorum_records::{export, import, record};
-#[allow(deprecated)]
-pub use released::{Command, paths::*, run};
+pub use kvorum_records::{import, record};
 pub use runner::{block_on, in_background};
 
 use std::ffi::OsString;

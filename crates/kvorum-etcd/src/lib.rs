@@ -1,8 +1,6 @@
 //! etcd's files: its snapshot, which this crate reads and writes, and its data directory, which it reads.
 //! `docs/design/etcd-files.md` describes them.
 //!
-//! What version 0.3.0 exported keeps working. Newer items are internal to kvorum, and may change.
-//!
 //! - [`Database`] reads a snapshot, or the database of a member, into a store.
 //! - [`Export`] writes a state as a snapshot.
 //! - [`Directory`] adds the log and the membership of a stopped member to its database.

@@ -1,8 +1,6 @@
 //! A *standby* copies its *source*: a running etcd, as a client of its public API, or another [`site`] of kvorum.
 //! `docs/design/standby.md` and `sites.md` explain the protocols.
 //!
-//! What version 0.3.0 exported keeps working. Newer items are internal to kvorum, and may change.
-//!
 //! The leader runs one [`session`] after the other. A session turns what it learns from the source into steps
 //! ([`kvorum_mvcc::follow`]) in the log, so all members apply the same, and any of them can lead next.
 
@@ -19,7 +17,6 @@ mod pause;
 mod promotion;
 mod quota;
 mod readiness;
-mod released;
 mod session;
 mod site;
 mod source;
@@ -41,8 +38,6 @@ use kvorum_options::standby::StandbyOptions;
 
 use self::log::Log;
 use self::notes::SourceNotes;
-#[allow(deprecated)]
-pub use self::released::{FollowOptions, run};
 use self::session::Session;
 use self::site::{Dialer, Leader};
 pub use self::site::{SourceKind, source_kind};

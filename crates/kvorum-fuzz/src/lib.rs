@@ -1,7 +1,5 @@
 //! One target for each parser of kvorum: valid examples, and a check that must hold for any input.
 //!
-//! What version 0.3.0 exported keeps working. Newer items are internal to kvorum, and may change.
-//!
 //! `tests/seeded.rs` runs the checks on random changes of the examples, and `fuzz/` runs them under libFuzzer. No crate
 //! of the program depends on this one.
 //!

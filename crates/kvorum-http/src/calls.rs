@@ -6,7 +6,7 @@ use http::uri::PathAndQuery;
 use http::{Extensions, HeaderMap};
 use http_body_util::{BodyExt, Full};
 use kvorum_api::audit::RequestAudit;
-use kvorum_api::grpc::context::CertificateUser;
+use kvorum_api::context::CertificateUser;
 use kvorum_api::grpc::routes::Services;
 use kvorum_api::memory::budget::Held;
 use kvorum_port::Secured;

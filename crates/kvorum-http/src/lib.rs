@@ -1,6 +1,4 @@
 //! The HTTP/1.1 APIs of a member: the API for applications, etcd's JSON gateway, the APIs of the replaced systems, and the console.
-//!
-//! What version 0.3.0 exported keeps working. Newer items are internal to kvorum, and may change.
 
 // Deadlines of requests need the clock, which clippy.toml disallows by default.
 #![allow(clippy::disallowed_methods)]
@@ -16,6 +14,5 @@ pub mod guard;
 mod hosts;
 mod login;
 mod precondition;
-mod released;
 pub mod rest;
 mod v1;

@@ -1,6 +1,4 @@
 //! Counters and histograms for hot paths, their output in Prometheus' text format, and sizes for people.
-//!
-//! What version 0.3.0 exported keeps working. Newer items are internal to kvorum, and may change.
 
 mod exposition;
 mod histogram;

@@ -1,8 +1,6 @@
 //! The words of kvorum: keys, requests, commands, replies, events, errors and limits, and the versioned
 //! encoding of a log entry.
 //!
-//! What version 0.3.0 exported keeps working. Newer items are internal to kvorum, and may change.
-//!
 //! Nothing here does IO, reads a clock, or knows of consensus. The meaning of requests and answers is that of
 //! etcd's v3 API (`etcdserverpb`, `mvccpb`); what etcd has no words for is documented where it stands.
 
@@ -13,7 +11,6 @@ mod entry;
 mod error;
 pub mod history;
 pub mod limits;
-mod released;
 mod types;
 mod validate;
 
@@ -24,8 +21,6 @@ pub use command::{
 };
 pub use entry::{AgreedSources, ClusterSize, Content, LogEntry, Note, Quotas};
 pub use error::{Error, ErrorKind};
-#[allow(deprecated)]
-pub use released::Envelope;
 pub use types::{
     Compare, CompareResult, CompareTarget, DeleteRangeRequest, DeleteRangeResponse, Event, EventKind,
     KeyRange, KeyValue, PutRequest, PutResponse, RangeRequest, RangeResponse, RequestOp, ResponseOp,

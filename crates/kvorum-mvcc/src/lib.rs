@@ -1,8 +1,6 @@
 //! The replicated state machine: one revisioned keyspace with transactions, history, leases and sessions, on a narrow
 //! [`Store`] trait.
 //!
-//! What version 0.3.0 exported keeps working. Newer items are internal to kvorum, and may change.
-//!
 //! It must not know consensus, sockets, async or the wall clock: entries come in by index, time comes in with the
 //! entries, and every replica that applies the same entries writes the same bytes and gives the same replies.
 //!
@@ -33,7 +31,6 @@ mod notes;
 mod outcome;
 mod read;
 mod records;
-mod released;
 mod retention;
 mod samples;
 mod sessions;
@@ -67,8 +64,6 @@ pub use read::{
     HistoryPage, KeyspaceHash, Listing, Measure, Page, ReadError, ReadView, Reader, Reserve, Scan, Values,
     Wanted,
 };
-#[allow(deprecated)]
-pub use released::store;
 pub use snapshot::{
     FRAME_BYTES_MAX, FRAME_HEADER_BYTES, SnapshotCheck, SnapshotError, SnapshotHeader, SnapshotReader,
     SnapshotSink, frame_bytes,

@@ -20,13 +20,10 @@
 
 mod candidates;
 mod evidence;
-mod released;
 
 use kvorum_raft::{Index, MemberId, Term};
 
 pub use self::evidence::{Evidence, Keys, Span};
-#[allow(deprecated)]
-pub use self::released::next;
 
 /// The end of a member's etcd log. Ranks order as Raft compares logs; the ID breaks ties.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,7 +1,5 @@
 //! One replica, assembled from the consensus core, the log, and the state machine, and still sans-IO.
 //!
-//! What version 0.3.0 exported keeps working. Newer items are internal to kvorum, and may change.
-//!
 //! [`Node`] is one deterministic event loop: an [`Input`] and the time go in, [`Effect`]s come out. It calls
 //! neither disk nor store. [`LogDriver`] and [`ApplyDriver`] execute its effects on them: on threads in the
 //! server, inline with scheduled completions in the simulator, the same code in both. Only recovery
@@ -44,7 +42,6 @@ mod preference;
 mod readiness;
 mod reads;
 pub mod recovery;
-mod released;
 mod reserved_ids;
 mod retention;
 pub mod shell;

@@ -1,8 +1,5 @@
 //! The options of a member, as one tree of plain data. This crate does not read the command line, the environment or files.
 //!
-//! What version 0.3.0 exported as `kvorum_options` keeps working. Newer items are internal to kvorum, and may change,
-//! unless `kvorum-server` offers them.
-//!
 //! `kvorum-settings` merges defaults, a file, the environment and flags into one [`MemberOptions`], and reports the source of
 //! an invalid value. Consistency checks are in [`MemberOptions::validate`], so a program that embeds kvorum gets the
 //! same errors as the command line.
@@ -24,7 +21,6 @@ pub mod join_token;
 mod memory;
 pub mod pace;
 mod plaintext;
-mod released;
 pub mod standby;
 pub mod wording;
 
@@ -42,8 +38,6 @@ use self::etcd::EtcdOptions;
 use self::formation::FormationOptions;
 use self::join_token::JoinToken;
 use self::standby::StandbyOptions;
-#[allow(deprecated)]
-pub use crate::released::{FOUNDERS_MAX, Founder, ServeOptions, SurfaceOptions};
 
 /// Bytes by which a gRPC message may exceed the largest request. Larger messages are refused before they are read
 /// (etcd's `grpcOverheadBytes`).

@@ -1,7 +1,5 @@
 //! The listening ports of a member: sockets, TLS, connection limits, HTTP/1.1 and HTTP/2. The caller passes in the
 //! services.
-//!
-//! What version 0.3.0 exported keeps working. Newer items are internal to kvorum, and may change.
 
 // Timeouts read the clock, which clippy.toml disallows by default.
 #![allow(clippy::disallowed_methods)]

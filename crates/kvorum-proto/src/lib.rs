@@ -1,7 +1,5 @@
 //! The wire: messages and services generated from `proto/`, and the conversions between them and the model.
 //!
-//! What version 0.3.0 exported keeps working. Newer items are internal to kvorum, and may change.
-//!
 //! The conversions are the validation boundary: what the model has no words for (unknown enum values, an
 //! operation without content) is refused in [`convert`], the rest by the model's own `validate`, and what needs
 //! the store (revisions, leases, sessions) by the state machine.

@@ -1,7 +1,5 @@
 //! kvorum's consensus core: Raft after Ongaro's thesis (2014), sans-IO.
 //!
-//! What version 0.3.0 exported keeps working. Newer items are internal to kvorum, and may change.
-//!
 //! [`Raft`] is one member. [`Input`]s with the time go in, [`Effect`]s come out; nothing here knows clocks,
 //! disks, sockets, threads, or what an entry's bytes mean. The same state, seed and inputs give the same
 //! effects. The rules that it follows have identifiers (EL4, RP10, …): `docs/raft.md` lists them, each with

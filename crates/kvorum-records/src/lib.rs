@@ -1,7 +1,5 @@
 //! Records as JSON and as files, and the commands `import` and `export`.
 //!
-//! What version 0.3.0 exported keeps working. Newer items are internal to kvorum, and may change.
-//!
 //! They handle millions of records, so a release build optimizes this crate, and not `kvorum-commands`, which re-exports it. Async
 //! and generic code is compiled where it is used. The loops are therefore behind functions that are neither.
 

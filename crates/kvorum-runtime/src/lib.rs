@@ -1,7 +1,5 @@
 //! The runtime of one member: its data directory, its threads and its connections to peers.
 //!
-//! What version 0.3.0 exported keeps working. Newer items are internal to kvorum, and may change.
-//!
 //! The modules form layers, and each imports only from those below it. `LAYERS` at the end of this file lists the order.
 //!
 //! ```text
@@ -26,7 +24,6 @@ mod member;
 mod participant;
 mod peers;
 pub mod recover;
-mod released;
 mod serve;
 mod succession;
 mod threads;
@@ -41,17 +38,9 @@ pub use directory::contents::has_data;
 pub use directory::placement::find_data_dir;
 pub use directory::{cluster_in, is_initialized};
 pub use ending::{End, ServeError, StartError};
-#[allow(deprecated)]
-pub use kvorum_follow::FollowOptions;
 pub use kvorum_options::etcd::ETCD_VERSION;
 pub use member::BuildRoutes;
 pub use member::availability::Availability;
-#[allow(deprecated)]
-pub use released::{
-    BackupSource, Extensions, MakeRoutes, Past, Rescued, RestoreError, choose_data_dir, force_new_cluster,
-    inspect, inspect_from, open_backup, restore, restore_from, restore_member, run, run_and_report,
-    run_extended, save_directory,
-};
 pub use serve::{Observer, run_member};
 pub use threads::standby::check_standby;
 
@@ -74,14 +63,12 @@ mod tests {
         "bootstrap",
         "serve",
         "recover",
-        "released",
     ];
 
     #[test]
     fn each_module_imports_only_from_lower_layers() {
         let layers = kvorum_testkit::Layers {
             modules: LAYERS,
-            exceptions: &[],
             macros: &[],
         };
         layers.check(env!("CARGO_MANIFEST_DIR"));

@@ -3,10 +3,6 @@
 //! its own; answers are checked.
 //!
 //! `cargo bench -p kvorum-server --bench rpc_cost -- [in-flight] [connections] [seconds] [workers]`
-#![allow(
-    deprecated,
-    reason = "a scripted replica gets its services as a program of release 0.3.0 does"
-)]
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
 use std::collections::BTreeMap;
@@ -15,23 +11,34 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use kvorum_api::core::Core;
+use kvorum_api::core::access::reads::Reads;
+use kvorum_api::core::conditions::Conditions;
+use kvorum_api::core::peers::PeerCalls;
+use kvorum_api::core::report::Reporter;
+use kvorum_api::grpc::routes::RoutesBuilder;
+use kvorum_api::memory::budget::Budget;
+use kvorum_api::memory::write_budget::WriteBudget;
+use kvorum_api::metrics::Metrics;
+use kvorum_api::replica::handle::{HandleOptions, Identity, ReplicaPort, StoreMetrics, replica_handle};
+use kvorum_api::replica::mailbox::{Batch, Mailbox};
+use kvorum_api::replica::watching::watch_hub;
 use kvorum_model::{LogEntry, PutResponse, Reply};
 use kvorum_mvcc::watch::HubOptions;
 use kvorum_mvcc::{Applied, ClusterState, MemStore, StateMachine};
 use kvorum_node::NodeStatus;
+use kvorum_options::Address;
+use kvorum_options::MemberOptions;
+use kvorum_options::etcd::Serves;
+use kvorum_port::http::{HttpLimits, HttpServer, Phase, listen};
+use kvorum_proto::current::{
+    JoinRequest, JoinResponse, PeerChangeRequest, PeerChangeResponse, PeerReportRequest, PeerReportResponse,
+    PeerWriteRequest, PeerWriteResponse,
+};
 use kvorum_proto::etcdserverpb::{PutRequest, RangeRequest, kv_client::KvClient};
 use kvorum_raft::{Configuration, LogId, Role};
-use kvorum_server::Address;
-use kvorum_server::api::{Core, routes};
-use kvorum_server::budget::Budget;
-use kvorum_server::handle::{HandleOptions, Identity, ReplicaPort, StoreMetrics, replica_handle};
-use kvorum_server::http::{HttpLimits, HttpServer, Phase, listen};
-use kvorum_server::joining::no_peers;
-use kvorum_server::mailbox::{Batch, Mailbox};
-use kvorum_server::metrics::Metrics;
-use kvorum_server::reads::Reads;
-use kvorum_server::watching::watch_hub;
-use kvorum_server::write_budget::WriteBudget;
+use kvorum_server::offers::routes_of;
+use tonic::Status;
 
 fn main() {
     let arguments: Vec<String> = std::env::args()
@@ -116,7 +123,7 @@ fn serve(workers: usize) -> HttpServer {
         request_bytes_max: kvorum_model::limits::REQUEST_BYTES_MAX,
         txn_ops_max: kvorum_model::limits::TXN_OPS_MAX,
         request_timeout: Duration::from_secs(5),
-        auth: kvorum_server::options::AuthOptions::default(),
+        auth: kvorum_options::AuthOptions::default(),
     };
     let reader = machine.reader();
     let store_metrics = StoreMetrics::default();
@@ -136,18 +143,41 @@ fn serve(workers: usize) -> HttpServer {
         metrics.clone(),
     );
     let (phase, phases) = tokio::sync::watch::channel(Phase::Serving);
+    let options = MemberOptions::default();
+    let reporter = Reporter {
+        started: Instant::now(),
+        handle: handle.clone(),
+        watch: hub.clone(),
+        conditions: Conditions {
+            handle: handle.clone(),
+            audit: Default::default(),
+            quota: options.quota,
+            of_runtime: Arc::new(|_| Vec::new()),
+        },
+        backup: None,
+        certificates: None,
+        is_exposed: false,
+        compacts: None,
+    };
     let core = Core {
+        options: Arc::new(options),
         handle: handle.clone(),
         reads: Reads::new(handle.clone(), Budget::new(512 << 20)),
         writes,
+        watch: hub,
+        peers: Arc::new(NoPeers),
+        peers_speak_tls: false,
+        initial_members: Arc::default(),
+        wanted: None,
+        backup: None,
+        source: None,
+        sites: None,
+        defragment: Arc::new(|| Box::pin(async { Ok(()) })),
+        jwt: None,
+        reporter: Arc::new(reporter),
         metrics,
-        phase: phases,
-        etcd_version: "3.6.12",
-        started: Instant::now(),
-        surfaces: Arc::default(),
-        forward_join: no_peers(),
-        operations: Default::default(),
         audit: Default::default(),
+        phase: phases,
     };
     let answer = move || answer_at_once(&mailbox, &port);
     std::thread::Builder::new()
@@ -160,8 +190,33 @@ fn serve(workers: usize) -> HttpServer {
         let pending = pending.clone();
         async move { pending.dispatch(worker).await }
     };
-    let listeners = vec![(listener, routes(&core, hub))];
+    let listeners = vec![(listener, routes_of(RoutesBuilder::default(), &core, Serves::All))];
     HttpServer::start(listeners, HttpLimits::default(), workers, phase, background).unwrap()
+}
+
+struct NoPeers;
+
+#[tonic::async_trait]
+impl PeerCalls for NoPeers {
+    async fn forward_join(&self, _: u64, _: JoinRequest) -> Result<JoinResponse, Status> {
+        Err(Status::unavailable("this member has no peers"))
+    }
+
+    async fn forward_change(&self, _: u64, _: PeerChangeRequest) -> Result<PeerChangeResponse, Status> {
+        Err(Status::unavailable("this member has no peers"))
+    }
+
+    async fn forward_write(&self, _: u64, _: PeerWriteRequest) -> Result<PeerWriteResponse, Status> {
+        Err(Status::unavailable("this member has no peers"))
+    }
+
+    async fn report(&self, _: u64, _: PeerReportRequest) -> Result<PeerReportResponse, Status> {
+        Err(Status::unavailable("this member has no peers"))
+    }
+
+    fn describe(&self) -> String {
+        String::new()
+    }
 }
 
 /// The replica: whatever waits is one batch.

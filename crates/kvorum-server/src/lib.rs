@@ -1,25 +1,15 @@
 //! A member with all of its services. This crate defines which services each socket offers. `kvorum-runtime` runs the
 //! member.
 
-// The tests of the services and the fuzzer use this module. It is not a part of the released API.
+// The tests of the services and the fuzzer use this module. It may change in any release.
 #[doc(hidden)]
 pub mod offers;
-mod released;
 pub mod runtime;
 
-pub use kvorum_api::{
-    Address, CompatOptions, InitialMember, JoinToken, OptionsError, access, audit, budget, etcd_options,
-    handle, joining, local, mailbox, methods, metrics, operations, options, pending, reads, routes, watching,
-    write_budget,
-};
-#[allow(deprecated)]
-pub use kvorum_api::{Founder, ServeOptions, SurfaceOptions};
-pub use kvorum_http::{compat, console, gateway, rest};
+/// The types of the fields of [`MemberOptions`].
+pub use kvorum_options as options;
 pub use kvorum_options::MemberOptions;
-pub use kvorum_port::{http, sockets};
 pub use kvorum_runtime::Observer;
-pub use kvorum_services as services;
-pub use released::api;
 
 /// Runs a member until `stop` resolves or the member ends by itself. Blocks, and starts its own threads.
 ///

@@ -39,7 +39,7 @@ fn guarded(core: &Core) -> impl FnOnce(Services) -> Guard<RestApi> + use<> {
 }
 
 /// Adds all gRPC services for clients to `builder`.
-pub(crate) fn add_services(builder: RoutesBuilder, core: &Core) -> RoutesBuilder {
+fn add_services(builder: RoutesBuilder, core: &Core) -> RoutesBuilder {
     let builder = builder
         .replica(core.handle.clone())
         .stepping_aside(core)

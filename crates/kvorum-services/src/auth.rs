@@ -17,12 +17,11 @@ use kvorum_proto::etcdserverpb::{self as pb, auth_server::Auth};
 use kvorum_proto::{Outcome, refused, status_of};
 use tonic::{Request, Response, Status};
 
-use crate::Context;
 use kvorum_api::audit::Subject;
 use kvorum_api::auth::jwt::Jwt;
+use kvorum_api::context::{Context, accepts_status_token};
 use kvorum_api::core::Core;
 use kvorum_api::core::access::reads::blocking;
-use kvorum_api::grpc::context::accepts_status_token;
 use kvorum_api::grpc::resuming::retried;
 use kvorum_api::rpc;
 

@@ -16,9 +16,9 @@ use kvorum_proto::etcdserverpb::cluster_server::Cluster;
 use kvorum_raft::Configuration;
 use tonic::{Request, Response, Status};
 
-use crate::Context;
 use kvorum_api::admin::operations;
 use kvorum_api::audit::Subject;
+use kvorum_api::context::Context;
 use kvorum_api::core::Core;
 use kvorum_api::rpc;
 use kvorum_options::Address;

@@ -40,10 +40,10 @@ use tonic::metadata::MetadataMap;
 use tonic::{Code, Extensions, Request, Status};
 
 use self::front::{Front, Fronts, LISTED_MAX, Place};
-use crate::{Context, EtcdKv, EtcdLease};
+use crate::{EtcdKv, EtcdLease};
+use kvorum_api::context::{Context, requires_leader};
 use kvorum_api::core::Core;
 use kvorum_api::core::access::admission::Admission;
-use kvorum_api::grpc::context::requires_leader;
 use kvorum_api::grpc::patience::Patience;
 use kvorum_api::grpc::streamed::leaderless;
 use kvorum_api::replica::watching::{StreamAnswers, StreamRequests};

@@ -9,7 +9,7 @@ use kvorum_proto::kvorum::v1::{FoundRequest, FoundResponse, ResizeRequest, Resiz
 use kvorum_proto::{Outcome, refused};
 use tonic::{Request, Status};
 
-use crate::Context;
+use kvorum_api::context::Context;
 
 pub(crate) fn service(core: Core) -> Service<Core> {
     Service::new("kvorum.v1.Discovery", core)

@@ -14,10 +14,10 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
-use crate::Streamed;
 use crate::concurrency::{Caller, Queues, below, end_of_queue, is_delete, prefix_of, step_failed};
 use kvorum_api::core::Core;
 use kvorum_api::core::access::admission::Admission;
+use kvorum_api::grpc::streamed::Streamed;
 use kvorum_api::rpc;
 
 /// Buffer size of one `Observe` stream, in responses.

@@ -11,11 +11,13 @@ use kvorum_proto::{Outcome, Rejected, refused, status_of};
 use tonic::{Request, Response, Status};
 
 use crate::answer_encoding::Segments;
+use crate::range_encoding;
 use crate::range_stream::{self, RangeStream, is_streamable};
-use crate::{Context, Streamed, range_encoding, requires_leader};
+use kvorum_api::context::{Context, requires_leader};
 use kvorum_api::core::Core;
 use kvorum_api::core::access::answers::Answer;
 use kvorum_api::grpc::patience::Patience;
+use kvorum_api::grpc::streamed::Streamed;
 use kvorum_api::grpc::unary::Encoded;
 use kvorum_api::memory::budget::Held;
 use kvorum_api::methods::leader_need::is_serializable;

@@ -13,9 +13,10 @@ use rustc_hash::FxHasher;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::{Context, Streamed, requires_leader};
+use kvorum_api::context::{Context, requires_leader};
 use kvorum_api::core::Core;
 use kvorum_api::fair::for_this_connection;
+use kvorum_api::grpc::streamed::Streamed;
 use kvorum_api::rpc;
 
 /// Buffer size of one renewal stream, in responses.

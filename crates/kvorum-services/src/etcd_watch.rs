@@ -25,10 +25,12 @@ use tonic::metadata::BinaryMetadataValue;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::etcd_kv::holding;
-use crate::{Context, Streamed, requires_leader, watch_encoding, watch_large};
+use crate::{watch_encoding, watch_large};
 use kvorum_api::admin::operations::MemberIds;
+use kvorum_api::context::{Context, requires_leader};
 use kvorum_api::core::Core;
 use kvorum_api::grpc::resuming::retried;
+use kvorum_api::grpc::streamed::Streamed;
 use kvorum_api::grpc::unary::Encoded;
 use kvorum_api::memory::budget::Held;
 use kvorum_api::metrics::WatchSend;

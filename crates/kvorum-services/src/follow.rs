@@ -11,7 +11,7 @@ use kvorum_proto::Outcome;
 use kvorum_proto::kvorum::v1::{FollowPhase, FollowRequest, FollowResponse};
 use tonic::{Request, Response, Status};
 
-use crate::Context;
+use kvorum_api::context::Context;
 
 /// A promotion begins only if the lag and the age of its measurement are below this. The source's writers wait for the lag.
 const BEHIND_MS_MAX: u64 = 5000;

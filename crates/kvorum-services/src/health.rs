@@ -9,9 +9,10 @@ use kvorum_proto::site_claim::EXPECTATION;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
-use crate::{Streamed, requires_leader};
 use kvorum_api::condition::Check;
+use kvorum_api::context::requires_leader;
 use kvorum_api::core::Core;
+use kvorum_api::grpc::streamed::Streamed;
 use kvorum_api::rpc;
 
 /// The services whose health can be queried. The empty name means the whole server.

@@ -10,11 +10,12 @@ use kvorum_proto::etcdserverpb::{self as pb, AlarmType, alarm_request::AlarmActi
 use tonic::{Request, Response, Status};
 
 use crate::snapshot::{SnapshotStream, stream};
-use crate::{Context, Streamed, requires_leader};
 use kvorum_api::audit::Subject;
 use kvorum_api::condition::{Check, Condition, Present};
+use kvorum_api::context::{Context, requires_leader};
 use kvorum_api::core::Core;
 use kvorum_api::grpc::patience::Patience;
+use kvorum_api::grpc::streamed::Streamed;
 use kvorum_api::names::{alarm_type, minor_version, storage_version};
 use kvorum_api::rpc;
 

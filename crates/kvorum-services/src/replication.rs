@@ -20,7 +20,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Status};
 
-use crate::Context;
+use kvorum_api::context::Context;
 
 /// Beside `root`, users with this role may copy everything, also the hashes of passwords.
 const COPY_ROLE: &str = "kvorum:copy";

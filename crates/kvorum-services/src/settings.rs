@@ -17,7 +17,7 @@ use kvorum_proto::current::{GetSettingsRequest, SetSettingsRequest, SettingsResp
 use kvorum_proto::{Outcome, refused};
 use tonic::{Request, Status};
 
-use crate::Context;
+use kvorum_api::context::Context;
 
 pub(crate) fn service(core: Core) -> Service<Core> {
     Service::new("kvorum.v1.Settings", core)

@@ -20,7 +20,7 @@ use kvorum_proto::kvorum::v1::{
 };
 use tonic::{Request, Status};
 
-use crate::Context;
+use kvorum_api::context::Context;
 
 /// A site that has not answered after this time counts as lost. It is longer than an election.
 const PATIENCE: Duration = Duration::from_secs(4);

@@ -12,8 +12,6 @@ use kvorum_proto::v3electionpb::election_server::Election;
 use kvorum_proto::v3lockpb::lock_server::Lock;
 
 use crate::follow::FollowService;
-#[allow(deprecated)]
-pub use crate::released::{add, add_late};
 use crate::upgrade::UpgradeService;
 use crate::{
     AuthService, ClusterService, ElectionService, EtcdKv, EtcdLease, EtcdWatch, HealthService, KvorumService,

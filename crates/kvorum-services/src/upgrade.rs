@@ -1,9 +1,9 @@
 //! The service `kvorum.v1.Upgrade`: shows, holds and finishes the upgrade to a newer feature level.
 
-use kvorum_api::admin::member_list::members;
 use kvorum_api::audit::Subject;
 use kvorum_api::condition::Condition;
 use kvorum_api::core::Core;
+use kvorum_api::core::member_list::members;
 use kvorum_api::names::member_label;
 use kvorum_api::rpc;
 use kvorum_model::Command;
@@ -12,7 +12,7 @@ use kvorum_proto::kvorum::v1::{UpgradeRequest, UpgradeResponse};
 use kvorum_proto::{Outcome, refused};
 use tonic::{Request, Response, Status};
 
-use crate::Context;
+use kvorum_api::context::Context;
 
 #[derive(Clone, Debug)]
 pub(crate) struct UpgradeService(pub Core);

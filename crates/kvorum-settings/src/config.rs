@@ -32,8 +32,6 @@ use settings::{COMMON, GROUPS, Kind, TABLE};
 pub use settings::{LogFormat, LogOptions, LogOutput};
 
 pub use crate::assignment::{Assignment, Flags, Origin};
-#[allow(deprecated)]
-pub use crate::released::{Config, GivenNames, MoreSettings, Settings, UsersWords};
 use crate::start::{self, StoreFlags, Variables};
 
 /// All settings of `kvorum serve`.

@@ -1,8 +1,6 @@
 //! The settings of a member, from defaults, the configuration file, the environment and flags. Besides kvorum's own
 //! flags and variables, this crate accepts those of etcd and of the replaced systems (raft-kv, raft-kv-store,
 //! dist-kv-store).
-//!
-//! What version 0.3.0 exported keeps working. Newer items are internal to kvorum, and may change.
 
 // `clippy.toml` disallows clocks and threads to keep code deterministic. This crate is exempt because it only reads the
 // configuration at startup.
@@ -11,5 +9,4 @@
 mod assignment;
 pub mod config;
 pub mod etcd;
-mod released;
 pub mod start;

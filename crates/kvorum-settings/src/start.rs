@@ -22,8 +22,6 @@ use kvorum_cli::failure::Failure;
 use variables::Variable;
 
 use crate::assignment::{Assignment, Flags, Origin};
-#[allow(deprecated)]
-pub use crate::released::Words;
 
 /// Program names under which kvorum acts as a replaced system.
 pub const REPLACED: [&str; 2] = ["raft-kv-store", "raft-kv"];

@@ -1,7 +1,5 @@
 //! Whole clusters in one thread, on simulated clock, network, disk and randomness.
 //!
-//! What version 0.3.0 exported keeps working. Newer items are internal to kvorum, and may change.
-//!
 //! A [`Plan`] names a seed; [`run`] plays the world that follows from it: one to seven whole replicas
 //! ([`kvorum_node`]), each with a log on a simulated disk and the production state machine on a simulated store,
 //! clients and watchers, and faults of all kinds. Then everything is healed, the members must agree within a

@@ -1,7 +1,5 @@
 //! The storage engine: an ordered map of byte strings that takes atomic batches.
 //!
-//! What version 0.3.0 exported from `kvorum-mvcc` keeps working there. This crate is internal to kvorum, and may change.
-//!
 //! It owns the [`Store`] and [`View`] traits, [`LsmStore`] (on disk), [`MemStore`] (in memory, also the simulator's store), and
 //! the contract suite that every engine passes (`contract`, test builds only). Of the records' meaning it knows only
 //! what [`history`] says.

@@ -20,8 +20,9 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use kvorum_client::{Client, Options};
+use kvorum_server::options::{Address, BCRYPT_COST_MIN};
 use kvorum_server::runtime::ServeError;
-use kvorum_server::{Address, MemberOptions, Observer, options::BCRYPT_COST_MIN};
+use kvorum_server::{MemberOptions, Observer};
 use tokio::sync::oneshot;
 
 const HOST: &str = "127.0.0.1";

@@ -13,8 +13,6 @@ use std::path::Path;
 pub struct Layers<'a> {
     /// All modules, from the bottom to the top. A module imports only from those before it.
     pub modules: &'a [&'a str],
-    /// The imports that may point upward, each as `FILE imports PATH`.
-    pub exceptions: &'a [&'a str],
     /// The exported macros, each with the module that defines it.
     pub macros: &'a [(&'a str, &'a str)],
 }
@@ -23,22 +21,17 @@ impl Layers<'_> {
     /// Checks the crate in `crate_dir`.
     ///
     /// # Panics
-    /// If an import points upward, or if a listed module or exception does not exist.
+    /// If an import points upward, or if a listed module does not exist.
     #[track_caller]
     pub fn check(&self, crate_dir: &str) {
         let sources = sources(crate_dir);
-        let violations = self.violations(&sources);
+        let violations = self.upward_imports(&sources);
         assert!(violations.is_empty(), "see `LAYERS` in lib.rs: {violations:#?}");
 
         let modules = BTreeSet::from_iter(sources.keys().map(|file| first_name(file)));
         let mut layers = self.modules.to_vec();
         layers.sort_unstable();
         assert_eq!(layers, Vec::from_iter(modules));
-
-        let upward = self.upward_imports(&sources);
-        for exception in self.exceptions {
-            assert!(upward.contains(*exception), "no longer true: {exception}");
-        }
     }
 
     fn layer_of(&self, module: &str) -> Option<usize> {
@@ -68,12 +61,6 @@ impl Layers<'_> {
             }
         }
         found
-    }
-
-    fn violations(&self, sources: &Sources) -> Vec<String> {
-        let mut found = self.upward_imports(sources);
-        found.retain(|import| !self.exceptions.contains(&import.as_str()));
-        Vec::from_iter(found)
     }
 }
 
@@ -109,9 +96,8 @@ mod tests {
     const LAYERS: Layers<'static> = Layers {
         modules: &[
             "time", "methods", "limits", "activity", "fair", "auth", "replica", "audit", "core", "grpc",
-            "released",
+            "top",
         ],
-        exceptions: &["replica/local.rs imports released::Facts"],
         macros: &[("rpc", "methods")],
     };
 
@@ -120,7 +106,7 @@ mod tests {
     fn check(file: &str, source: &str, forbidden: &[&str]) {
         let sources = Sources::from([(file.to_owned(), source.to_owned())]);
         let expected = Vec::from_iter(forbidden.iter().map(|path| format!("{file} imports {path}")));
-        assert_eq!(LAYERS.violations(&sources), expected);
+        assert_eq!(Vec::from_iter(LAYERS.upward_imports(&sources)), expected);
     }
 
     #[test]
@@ -146,26 +132,12 @@ mod tests {
     }
 
     #[test]
-    fn names_at_the_root_count_for_the_module_that_puts_them_there() {
+    fn names_at_the_root_count_for_the_top_layer_and_macros_for_their_own() {
         check("grpc.rs", "use crate::Core;", &["Core"]);
         check("fair.rs", "use crate::handle::Identity;", &["handle::Identity"]);
         check("fair.rs", "use super::*;", &["*"]);
         check("time.rs", "use crate::rpc;", &["rpc"]);
         check("fair.rs", "use crate::rpc;", &[]);
-    }
-
-    #[test]
-    fn exception_permits_one_name_in_one_file() {
-        check(
-            "replica/local.rs",
-            "use crate::released::{Facts, Lent};",
-            &["released::Lent"],
-        );
-        check(
-            "replica/pending.rs",
-            "use crate::released::Facts;",
-            &["released::Facts"],
-        );
     }
 
     #[test]
@@ -186,6 +158,9 @@ mod tests {
     #[test]
     fn module_that_is_missing_from_the_layers_is_found() {
         let sources = Sources::from([("new.rs".to_owned(), String::new())]);
-        assert_eq!(LAYERS.violations(&sources), ["new.rs is in no layer"]);
+        assert_eq!(
+            Vec::from_iter(LAYERS.upward_imports(&sources)),
+            ["new.rs is in no layer"]
+        );
     }
 }

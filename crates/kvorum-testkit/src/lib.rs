@@ -1,8 +1,6 @@
 //! What the tests of several crates share: random numbers from a seed, the counts of random tests, options of a consensus
 //! core, the durable state of a modelled Raft member, the check of a crate's layers, and the report of a skipped test.
 //! No crate of the program depends on it.
-//!
-//! What version 0.3.0 exported keeps working. Newer items are internal to kvorum, and may change.
 
 mod counts;
 mod disk;

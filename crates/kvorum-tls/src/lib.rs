@@ -2,8 +2,6 @@
 //! Listening sockets are in another crate. This crate also opens connections ([`tcp`], [`dns`]), and reads the keys
 //! that sign tokens ([`keys`]).
 //!
-//! What version 0.3.0 exported keeps working. Newer items are internal to kvorum, and may change.
-//!
 //! Error messages name the file and say what to do. The settings in them are those of `kvorum serve` and `etcd`.
 
 // Certificates expire, and files are checked for changes.

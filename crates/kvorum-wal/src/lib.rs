@@ -1,7 +1,5 @@
 //! The Raft log, term, vote and commit mark on disk.
 //!
-//! What version 0.3.0 exported keeps working. Newer items are internal to kvorum, and may change.
-//!
 //! [`Wal::append`] makes any number of [`Write`]s durable with one sync and returns; [`Wal::open`] finds after a
 //! crash all that was acknowledged, and of the rest a prefix of the writes, each whole or not at all. What the
 //! entries mean, and when they may be cut or counted, is the consensus core's affair and unknown here.

@@ -8,7 +8,7 @@ use kvorum_cli::args::{Format, raw_refused};
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
 use kvorum_cli::print::Output;
-use kvorum_server::runtime::has_data;
+use kvorum_runtime::has_data;
 use kvorum_settings::etcd::{CheckedFile, check_file};
 
 use crate::serve::SourceArgs;

@@ -9,7 +9,7 @@ use std::io::Write;
 
 use clap::Args;
 use kvorum_cli::failure::{self, Failure};
-use kvorum_server::runtime::has_data;
+use kvorum_runtime::has_data;
 use kvorum_settings::config::Origins;
 use kvorum_settings::etcd::{Action, read_arguments};
 

@@ -27,9 +27,6 @@ pub use self::top::merge_top;
 pub use self::trace::{client as client_address, for_same_client};
 use crate::limits::ledger::Ledger;
 use crate::mutex::lock;
-use crate::released::slots::ActivitySlots;
-#[allow(deprecated)]
-pub use crate::released::slots::{AskPeer, Surroundings, answer_peer, status_of_member};
 pub use crate::time::SAMPLE_INTERVAL;
 
 /// A member reports this many holders, so that their sums over all members are right for the largest.
@@ -65,7 +62,6 @@ pub struct Activity {
     pub(crate) ledger: Ledger,
     /// The connections of clients, once their port is open.
     pub client_port: OnceLock<Arc<Traffic>>,
-    pub(crate) released: ActivitySlots,
     /// When the log last reported a refusal for a quota.
     quota_logged: Mutex<Option<Instant>>,
     /// The free space of the log's or the store's disk, whichever has less, in bytes; 0 if it is not known.
@@ -80,7 +76,6 @@ impl Default for Activity {
             journal: Mutex::new(Journal::new(now_ms())),
             ledger: Ledger::default(),
             client_port: OnceLock::new(),
-            released: ActivitySlots::default(),
             quota_logged: Mutex::default(),
             disk_free_bytes: AtomicU64::new(0),
         }

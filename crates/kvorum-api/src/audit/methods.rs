@@ -40,7 +40,7 @@ impl Method {
     /// Pass `is_grpc = false` for a call through the JSON gateway.
     pub(crate) fn grpc(name: &str, is_grpc: bool) -> Option<Method> {
         let (service, method) = name.split_once('/').unwrap_or_default();
-        let row = describe(service, method, false);
+        let row = describe(service, method);
         if row.audited == Kind::Never || name.len() > NAME_BYTES_MAX {
             return None;
         }

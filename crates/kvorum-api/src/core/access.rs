@@ -29,10 +29,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kvorum_model::{
     Access, AuthCommand, Caller, Command, CommandLimits, Error, KeyRange, RangeRequest, RangeResponse,
-    Revision, TxnRequest, TxnResponse,
+    TxnRequest, TxnResponse,
 };
 use kvorum_mvcc::watch::WatchRequest;
-use kvorum_mvcc::{AuthState, LeaseRecord, Page};
+use kvorum_mvcc::{AuthState, LeaseRecord};
 use kvorum_proto::{Reason, refused, status_of};
 use tonic::{Code, Status};
 
@@ -347,54 +347,11 @@ impl Core {
         permitted.map_err(|error| status_of(&error))
     }
 
-    /// Reads the first page of a range. For further pages, call this function again with the rest of the range. Each
-    /// call checks the permission.
-    #[deprecated = "use `read`"]
-    pub async fn page(
-        &self,
-        context: &Context,
-        range: KeyRange,
-        at: Revision,
-        (records_max, bytes_max): (usize, usize),
-    ) -> Result<AtRevision<Page>, Status> {
-        let passed = self.may_read(context, &range).await?;
-        let page = self
-            .reads
-            .long(move |state| state.page(&range, at, records_max, bytes_max))
-            .await?;
-        self.confirm(context, passed).map_err(|error| status_of(&error))?;
-        Ok(page)
-    }
-
-    /// Like [`Core::page`], but the values are empty.
-    #[deprecated = "use `read`"]
-    pub async fn page_of_keys(
-        &self,
-        context: &Context,
-        range: KeyRange,
-        at: Revision,
-        (records_max, bytes_max): (usize, usize),
-    ) -> Result<AtRevision<Page>, Status> {
-        let passed = self.may_read(context, &range).await?;
-        let page = self
-            .reads
-            .long(move |state| state.page_of_keys(&range, at, records_max, bytes_max))
-            .await?;
-        self.confirm(context, passed).map_err(|error| status_of(&error))?;
-        Ok(page)
-    }
-
     async fn may_read(&self, context: &Context, range: &KeyRange) -> Result<Passed, Status> {
         trace::note_key(&range.key);
         let check = |auth: &AuthState, caller: Option<&Caller>| auth.check(caller, range, Access::Read);
         let passed = self.permit(context, Subject::Range(range), check).await;
         passed.map_err(|error| status_of(&error))
-    }
-
-    /// Checks whether the caller may export a range. [`Self::page`] checks again for each page.
-    #[deprecated = "use `read`"]
-    pub async fn may_export(&self, context: &Context, range: &KeyRange) -> Result<(), Status> {
-        self.may_read(context, range).await.map(|_| ())
     }
 
     /// Checks whether the caller may watch a range. The watch hub checks again whenever permissions change.

@@ -19,7 +19,6 @@ use kvorum_proto::Outcome;
 use kvorum_proto::site_claim::EXPECTATION;
 use tonic::Status;
 use tonic::body::Body;
-use tonic::server::NamedService;
 
 use crate::activity::trace::{self, Client, Trace};
 use crate::answering::normalize_error;
@@ -37,80 +36,7 @@ use crate::memory::write_budget::{Arriving, WriteBudget};
 use crate::memory::{Admitted, ClientMemory};
 use crate::methods::{MethodInfo, Shape, Start, Traced, describe};
 use crate::metrics::Metrics;
-#[allow(deprecated)]
-pub use crate::released::Asked;
 use crate::replica::handle::ReplicaHandle;
-
-/// A gRPC service of any type.
-pub(crate) trait Grpc: Send + Sync {
-    fn call(&self, request: Request<Received>) -> GrpcAnswering;
-
-    fn describe(&self, method: &str) -> &'static MethodInfo;
-
-    /// The limit on a received message; `None` for gRPC's default.
-    fn message_bytes_max(&self) -> Option<usize> {
-        None
-    }
-}
-
-impl Grpc for Table {
-    fn call(&self, request: Request<Received>) -> GrpcAnswering {
-        Table::call(self, request)
-    }
-
-    fn describe(&self, method: &str) -> &'static MethodInfo {
-        Table::describe(self, method)
-    }
-
-    fn message_bytes_max(&self) -> Option<usize> {
-        self.message_bytes_max
-    }
-}
-
-/// A service that tonic generated, and the names of its methods that write.
-struct Generated<S>(S, &'static [&'static str]);
-
-impl<S: GeneratedService> Grpc for Generated<S> {
-    fn call(&self, request: Request<Received>) -> GrpcAnswering {
-        // `poll_ready` is not called, because generated services are always ready.
-        tonic::codegen::Service::call(&mut self.0.clone(), request)
-    }
-
-    fn describe(&self, method: &str) -> &'static MethodInfo {
-        describe(S::NAME, method, self.1.contains(&method))
-    }
-}
-
-/// A service that tonic generated.
-pub trait GeneratedService:
-    tonic::codegen::Service<
-        Request<Received>,
-        Response = Response<Body>,
-        Error = Infallible,
-        Future = GrpcAnswering,
-    > + NamedService
-    + Clone
-    + Send
-    + Sync
-    + 'static
-{
-}
-
-impl<S> GeneratedService for S where
-    S: tonic::codegen::Service<
-            Request<Received>,
-            Response = Response<Body>,
-            Error = Infallible,
-            Future = GrpcAnswering,
-        > + NamedService
-        + Clone
-        + Send
-        + Sync
-        + 'static
-{
-}
-
-// A re-export, because enum variants cannot be imported through a type alias.
 
 /// Answers requests that are not gRPC.
 pub trait Rest: Send + Sync {
@@ -155,18 +81,13 @@ impl<R: Rest> Rest for Only<R> {
     }
 }
 
-struct Entry {
-    name: &'static str,
-    service: Box<dyn Grpc>,
-}
-
 /// The gRPC services of one listener. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct Services(Arc<Offer>);
 
 #[derive(Default)]
 struct Offer {
-    entries: Vec<Entry>,
+    tables: Vec<Table>,
     metrics: Option<Arc<Metrics>>,
     /// The local replica. Its role, leader and readiness decide whether a request is served, delayed or rejected.
     replica: Option<ReplicaHandle>,
@@ -176,14 +97,14 @@ struct Offer {
 }
 
 impl Services {
-    fn find(&self, name: &str) -> Option<&Entry> {
-        self.0.entries.iter().find(|entry| entry.name == name)
+    fn find(&self, name: &str) -> Option<&Table> {
+        self.0.tables.iter().find(|table| table.name == name)
     }
 
     /// Whether a method writes.
     pub fn is_write(&self, service: &str, method: &str) -> bool {
         self.find(service)
-            .is_some_and(|entry| entry.service.describe(method).is_write)
+            .is_some_and(|table| table.describe(method).is_write)
     }
 
     /// Counts a request to etcd's services by the version of its client. Returns whether that is etcd's Go client.
@@ -227,7 +148,7 @@ impl Services {
     /// Calls a service. A call that resumes a stream may first wait for an election.
     fn answering(
         &self,
-        entry: &Entry,
+        table: &Table,
         method: &'static MethodInfo,
         request: Request<Received>,
     ) -> GrpcAnswering {
@@ -237,7 +158,7 @@ impl Services {
             method.resumes && (!replica.is_ready() || replica.leader() == 0) && !is_status_login()
         };
         let Some(replica) = self.0.replica.as_ref().filter(is_unsettled).cloned() else {
-            return self.when_caught_up(entry, method, request);
+            return self.when_caught_up(table, method, request);
         };
         let call = ResumingCall {
             requires_leader: requires_leader(request.headers()),
@@ -245,25 +166,25 @@ impl Services {
             deadline: replica.deadline(timeout_of(request.headers())),
         };
         let services = self.clone();
-        let name = entry.name;
+        let name = table.name;
         Box::pin(async move {
             if let Err(refused) = call.admit(&replica).await {
                 return Ok(refused.into_http());
             }
-            let entry = services.find(name).expect("it was found before");
-            services.when_caught_up(entry, method, request).await
+            let table = services.find(name).expect("it was found before");
+            services.when_caught_up(table, method, request).await
         })
     }
 
     /// Calls a service. After a restart, the call waits until this member has caught up with its pre-restart state.
     fn when_caught_up(
         &self,
-        entry: &Entry,
+        table: &Table,
         method: &MethodInfo,
         request: Request<Received>,
     ) -> GrpcAnswering {
         let wanted = match method.start {
-            Start::Always => return entry.service.call(request),
+            Start::Always => return table.call(request),
             Start::Local | Start::AtOnce => Readiness::LocalOnly,
             Start::Confirmed => Readiness::Ready,
         };
@@ -272,18 +193,18 @@ impl Services {
         let may_refuse = move |replica: &ReplicaHandle| !on_standby && replica.state().is_following();
         let behind = replica.filter(|replica| !replica.is_ready_for(wanted) || may_refuse(replica));
         let Some(replica) = behind.cloned() else {
-            return entry.service.call(request);
+            return table.call(request);
         };
         // A member that has never had the state of its cluster knows no users, and its snapshot would be empty.
         if method.without_files && replica.lost_files().is_some() && replica.state().cluster().uuid != 0 {
-            return entry.service.call(request);
+            return table.call(request);
         }
         let in_doubt = method.in_doubt;
         let answers_anyway = move |replica: &ReplicaHandle| in_doubt && replica.is_in_doubt();
         if method.start == Start::AtOnce && !answers_anyway(&replica) {
             return Box::pin(std::future::ready(Ok(replica.not_ready().into_http())));
         }
-        let (services, name) = (self.clone(), entry.name);
+        let (services, name) = (self.clone(), table.name);
         Box::pin(async move {
             let deadline = replica.deadline(timeout_of(request.headers()));
             if let Err(refused) = replica.ready_for(wanted, deadline).await
@@ -296,8 +217,8 @@ impl Services {
             {
                 return Ok(refused.into_http());
             }
-            let entry = services.find(name).expect("it was found before");
-            entry.service.call(request).await
+            let table = services.find(name).expect("it was found before");
+            table.call(request).await
         })
     }
 
@@ -319,8 +240,8 @@ impl Services {
             if let Err(refused) = services.admit(method, request.headers()) {
                 return Ok(refused.into_http());
             }
-            let entry = services.find(method.service).expect("it was found before");
-            services.answering(entry, method, request).await
+            let table = services.find(method.service).expect("it was found before");
+            services.answering(table, method, request).await
         })
     }
 
@@ -332,18 +253,18 @@ impl Services {
         let found = self
             .find(service)
             .ok_or_else(|| Status::unimplemented(format!("unknown service {service}")));
-        let admitted = found.and_then(|entry| {
-            let method = entry.service.describe(method);
+        let admitted = found.and_then(|table| {
+            let method = table.describe(method);
             self.count(method, request.headers());
             self.admit(method, request.headers())?;
-            Ok((entry, method))
+            Ok((table, method))
         });
-        let (entry, method) = match admitted {
+        let (table, method) = match admitted {
             Ok(admitted) => admitted,
             Err(status) => return Box::pin(std::future::ready(Ok(status.into_http()))),
         };
         let audit = RequestAudit::of(request.extensions());
-        let answering = self.answering(entry, method, request.map(Received::Within));
+        let answering = self.answering(table, method, request.map(Received::Within));
         Box::pin(async move {
             let response = normalize_error(answering.await?, method.is_write);
             audit.answered_within(&response);
@@ -419,28 +340,8 @@ type MakeRest = Box<dyn FnOnce(Services) -> Arc<dyn Rest>>;
 
 impl RoutesBuilder {
     /// Adds a gRPC service. Lookup is a linear search, so add the busiest service first.
-    pub fn service<S: Send + Sync + 'static>(self, service: Service<S>) -> Self {
-        let table = service.into_table();
-        self.entry(table.name, Box::new(table))
-    }
-
-    /// Of two services with one name, the first answers.
-    pub(crate) fn entry(mut self, name: &'static str, service: Box<dyn Grpc>) -> Self {
-        if self.grpc.entries.iter().all(|entry| entry.name != name) {
-            self.grpc.entries.push(Entry { name, service });
-        }
-        self
-    }
-
-    /// Adds a tonic-generated service, so that a program that embeds kvorum can serve its own API on the same port.
-    /// `writes` names the methods that change data. Their errors get `kvorum-outcome: not-applied`, unless the service
-    /// sets that header itself.
-    #[deprecated = "use `service`"]
-    pub fn grpc<S: GeneratedService>(mut self, service: S, writes: &'static [&'static str]) -> Self {
-        self.grpc.entries.push(Entry {
-            name: S::NAME,
-            service: Box::new(Generated(service, writes)),
-        });
+    pub fn service<S: Send + Sync + 'static>(mut self, service: Service<S>) -> Self {
+        self.grpc.tables.push(service.into_table());
         self
     }
 
@@ -541,7 +442,7 @@ impl Routes {
 
     /// The names of the gRPC services.
     pub fn services(&self) -> impl Iterator<Item = &'static str> {
-        self.listener.grpc.0.entries.iter().map(|entry| entry.name)
+        self.listener.grpc.0.tables.iter().map(|table| table.name)
     }
 
     /// Admits a request beyond the share of its connection, if it calls an urgent method through gRPC or the JSON gateway.
@@ -555,7 +456,7 @@ impl Routes {
         let of_gateway = || {
             let rest = self.listener.rest.as_ref()?;
             match rest.asked(request.method().as_str(), request.uri().path())? {
-                HttpCall::Method(service, name) => Some(describe(service, name, false)),
+                HttpCall::Method(service, name) => Some(describe(service, name)),
                 HttpCall::Route(..) => None,
             }
         };
@@ -574,7 +475,7 @@ impl Routes {
             Some(row) => (HttpCall::Method(row.service, row.name), row.traced),
             None => {
                 match (self.listener.rest.as_ref()?).asked(request.method().as_str(), request.uri().path())? {
-                    call @ HttpCall::Method(service, name) => (call, describe(service, name, false).traced),
+                    call @ HttpCall::Method(service, name) => (call, describe(service, name).traced),
                     call @ HttpCall::Route(..) => (call, Traced::Timed),
                 }
             }
@@ -623,7 +524,7 @@ impl hyper::service::Service<Request<Incoming>> for Routes {
         }
         let (service, method) = method_of(request.uri().path());
         let found = is_grpc.then(|| self.listener.grpc.find(service)).flatten();
-        let found = found.map(|entry| (entry, entry.service.describe(method)));
+        let found = found.map(|table| (table, table.describe(method)));
         let row = found.map(|(_, row)| row);
         let is_go_client = row.is_some_and(|row| self.listener.grpc.count(row, request.headers()));
         let client = (self.listener.metrics.as_ref()).map(|metrics| {
@@ -673,7 +574,7 @@ impl hyper::service::Service<Request<Incoming>> for Routes {
 }
 
 /// The service and the method of a gRPC request, if this listener has the service.
-type Found<'a> = Option<(&'a Entry, &'static MethodInfo)>;
+type Found<'a> = Option<(&'a Table, &'static MethodInfo)>;
 
 /// The message begins with etcd's, by which clients know that they may retry.
 #[cold]
@@ -722,7 +623,7 @@ impl Routes {
             return Routed::Done(Some(plain(505, "gRPC needs HTTP/2\n")));
         }
         match found {
-            Some((entry, method)) => {
+            Some((table, method)) => {
                 let is_write = method.is_write;
                 let request = request.map(|body| match &self.listener.grpc.0.writes {
                     Some(budget) if method.counts_body() => {
@@ -736,7 +637,7 @@ impl Routes {
                     let candidate = Candidate {
                         method,
                         connection: Arc::as_ptr(&self.open).addr(),
-                        message_bytes_max: entry.service.message_bytes_max(),
+                        message_bytes_max: table.message_bytes_max,
                     };
                     let answering = self.listener.grpc.screened(aside.clone(), candidate, request);
                     return Routed::Grpc { answering, is_write };
@@ -745,14 +646,14 @@ impl Routes {
                     return Routed::Done(Some(refused.into_http()));
                 }
                 Routed::Grpc {
-                    answering: self.listener.grpc.answering(entry, method, request),
+                    answering: self.listener.grpc.answering(table, method, request),
                     is_write,
                 }
             }
             None => {
                 let (service, method) = method_of(request.uri().path());
                 if let Some(refusal) = &self.listener.otherwise {
-                    let method = describe(service, method, false);
+                    let method = describe(service, method);
                     return Routed::Done(Some(refuse_unserved(method, request.headers(), refusal())));
                 }
                 let why = format!("unknown service {service}");

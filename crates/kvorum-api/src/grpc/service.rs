@@ -95,22 +95,7 @@ impl<S: Send + Sync + 'static> Service<S> {
         encode: fn(A) -> Encoded,
     ) -> Self {
         let handler = self.handler(call, decoded, encode);
-        self.plain(name, false, handler)
-    }
-
-    /// Adds a unary method that writes and has no row in [`crate::methods`]. Errors that occur before `call` runs are
-    /// marked "not applied".
-    pub fn write<Q, A>(
-        self,
-        name: &'static str,
-        call: impl for<'a> Fn(&'a S, Request<Q>) -> Answer<'a, A> + Send + Sync + 'static,
-    ) -> Self
-    where
-        Q: Message + Default + 'static,
-        A: Message + 'static,
-    {
-        let handler = self.handler(call, decoded, Encoded::whole);
-        self.plain(name, true, handler)
+        self.plain(name, handler)
     }
 
     /// Adds a method with one request and a stream of answers.
@@ -155,7 +140,7 @@ impl<S: Send + Sync + 'static> Service<S> {
         T: Stream<Item = Result<A, Status>> + Send + 'static,
     {
         let handler = self.handler(call, Ok, std::convert::identity);
-        self.method(name, false, move |request, bytes_max| {
+        self.method(name, move |request, bytes_max| {
             let answer = unary::refuse_compression(request.headers()).map(|()| {
                 let request = request
                     .map(|body| Streaming::new_request(ReceivedAs::<Q>::default(), body, None, bytes_max));
@@ -180,7 +165,7 @@ impl<S: Send + Sync + 'static> Service<S> {
         T: Stream<Item = Result<A, Status>> + Send + 'static,
     {
         let handler = self.handler(call, Ok, outgoing);
-        self.method(name, false, move |request, bytes_max| {
+        self.method(name, move |request, bytes_max| {
             let handler = handler.clone();
             Box::pin(async move {
                 let mut grpc = grpc(ReceivedAs::<Q>::default(), bytes_max);
@@ -200,7 +185,7 @@ impl<S: Send + Sync + 'static> Service<S> {
         A: Message + 'static,
     {
         let handler = self.handler(call, Ok, Outgoing::new);
-        self.method(name, false, move |request, bytes_max| {
+        self.method(name, move |request, bytes_max| {
             let handler = handler.clone();
             Box::pin(async move {
                 let mut grpc = grpc(ReceivedAs::<Q>::default(), bytes_max);
@@ -230,8 +215,8 @@ impl<S: Send + Sync + 'static> Service<S> {
 }
 
 impl<S> Service<S> {
-    fn plain(self, name: &'static str, is_write: bool, handler: Handler<Bytes, Encoded>) -> Self {
-        self.method(name, is_write, move |request, bytes_max| {
+    fn plain(self, name: &'static str, handler: Handler<Bytes, Encoded>) -> Self {
+        self.method(name, move |request, bytes_max| {
             let handler = handler.clone();
             Box::pin(async move {
                 let answer = match unary::receive(request, bytes_max).await {
@@ -244,7 +229,7 @@ impl<S> Service<S> {
     }
 
     fn server_streaming(self, name: &'static str, handler: Handler<Bytes, EncodedStream>) -> Self {
-        self.method(name, false, move |request, bytes_max| {
+        self.method(name, move |request, bytes_max| {
             let handler = handler.clone();
             Box::pin(async move {
                 let answer = async { (handler.0)(unary::receive(request, bytes_max).await?).await };
@@ -256,11 +241,10 @@ impl<S> Service<S> {
     fn method(
         mut self,
         name: &'static str,
-        is_write: bool,
         call: impl Fn(HttpRequest<Received>, Option<usize>) -> GrpcAnswering + Send + Sync + 'static,
     ) -> Self {
         let call = Arc::new(call);
-        let info = describe(self.table.name, name, is_write);
+        let info = describe(self.table.name, name);
         self.table.methods.push(Method { name, info, call });
         self
     }
@@ -286,7 +270,7 @@ impl Table {
 
     pub(crate) fn describe(&self, name: &str) -> &'static MethodInfo {
         self.find(name)
-            .map_or_else(|| describe(self.name, name, false), |method| method.info)
+            .map_or_else(|| describe(self.name, name), |method| method.info)
     }
 
     /// Calls the method named in the request's path.

@@ -22,9 +22,7 @@ pub(crate) struct RpcLabels {
 }
 
 impl Rpc {
-    /// All methods without a row, such as those of a program that embeds kvorum.
-    pub(crate) const UNLISTED: Rpc = Rpc(METHODS.len() as u8);
-    pub(crate) const COUNT: usize = METHODS.len() + 1;
+    pub(crate) const COUNT: usize = METHODS.len();
 
     /// See [`rpc!`].
     pub const fn named(name: &str) -> Rpc {
@@ -49,7 +47,7 @@ impl Rpc {
 
     /// In the order of [`Self::index`].
     pub(crate) fn all_labels() -> impl Iterator<Item = RpcLabels> {
-        let listed = METHODS.iter().map(|row| RpcLabels {
+        METHODS.iter().map(|row| RpcLabels {
             service: row.service,
             method: row.name,
             kind: match row.shape {
@@ -57,12 +55,7 @@ impl Rpc {
                 Shape::ServerStream => "server_stream",
                 Shape::Bidirectional => "bidi_stream",
             },
-        });
-        listed.chain([RpcLabels {
-            service: "kvorum.v1.Kvorum",
-            method: "*",
-            kind: "unary",
-        }])
+        })
     }
 }
 

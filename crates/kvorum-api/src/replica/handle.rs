@@ -21,9 +21,6 @@ use crate::auth::passwords::Passwords;
 use crate::auth::tokens::Tokens;
 use crate::condition::{Condition, Noted};
 pub use crate::errors::{ReadError, WriteError};
-#[allow(deprecated)]
-pub use crate::released::StoreFigures;
-use crate::released::slots::HandleSlots;
 use crate::replica::admission::AbandonedWrites;
 use crate::replica::demotion::Demotion;
 use crate::replica::local::LocalState;
@@ -130,7 +127,6 @@ struct Shared {
     standby_checks: StandbyChecks,
     site_links: SiteLinks,
     demotion: Demotion,
-    released: HandleSlots,
     /// See [`ReplicaHandle::cluster_id`].
     cluster_id: AtomicU64,
     // Copies of the fields of `node` that every request needs, readable without a lock.
@@ -195,7 +191,6 @@ pub fn replica_handle<X: Send + 'static>(
         standby_checks: StandbyChecks::default(),
         site_links: SiteLinks::default(),
         demotion: Demotion::default(),
-        released: HandleSlots::default(),
         state,
         answered: <(AtomicU64, AtomicU64)>::default(),
     });
@@ -749,10 +744,6 @@ impl ReplicaHandle {
 
     pub(super) fn demotion(&self) -> &Demotion {
         &self.0.demotion
-    }
-
-    pub(crate) fn released(&self) -> &HandleSlots {
-        &self.0.released
     }
 
     /// Waits until [`Self::state`] contains every write that any member acknowledged before this call.

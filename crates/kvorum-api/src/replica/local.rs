@@ -2,8 +2,6 @@
 
 use std::sync::Arc;
 
-#[allow(deprecated)]
-pub use crate::released::{Facts, Seen};
 use bytes::Bytes;
 use kvorum_model::{
     Access, Alarm, Caller, Error, KeyRange, RangeRequest, RangeResponse, Revision, TxnRequest, TxnResponse,
@@ -49,15 +47,6 @@ pub struct AtRevision<T> {
     pub revision: Revision,
     /// The answer.
     pub answer: T,
-}
-
-impl<T> AtRevision<T> {
-    pub(crate) fn map<U>(self, convert: impl FnOnce(T) -> U) -> AtRevision<U> {
-        AtRevision {
-            revision: self.revision,
-            answer: convert(self.answer),
-        }
-    }
 }
 
 /// Revisions, key count and apply progress of the state at one point in time.

@@ -7,7 +7,7 @@
 //! Requests are refused at once if too many are queued, or if writes exceed their memory budget. Internal inputs are
 //! never refused, because each thread or connection that sends them has its own limit.
 
-use std::sync::{Condvar, Mutex, MutexGuard};
+use std::sync::{Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 
@@ -35,7 +35,7 @@ pub struct Admin {
     pub deadline: Instant,
 }
 
-/// Everything that arrived since the last [`Mailbox::take`]. Each list is in the order of arrival.
+/// Everything that arrived since the last [`Mailbox::poll_take`]. Each list is in the order of arrival.
 #[derive(Debug)]
 pub struct Batch<X> {
     /// Writes.
@@ -102,7 +102,6 @@ pub trait Submit: Send + Sync {
 #[derive(Debug)]
 pub struct Mailbox<X> {
     state: Mutex<State<X>>,
-    arrived: Condvar,
     requests_max: usize,
     writes: WriteBudget,
 }
@@ -110,8 +109,6 @@ pub struct Mailbox<X> {
 #[derive(Debug)]
 struct State<X> {
     batch: Batch<X>,
-    /// Whether the receiver is waiting on `arrived`. The sender that clears this flag must wake the receiver.
-    asleep: bool,
     /// The task that waits in [`Mailbox::poll_take`].
     waker: Option<Waker>,
     /// The thread that last spawned a task to wake `waker`. Further requests from that thread need no second task.
@@ -126,14 +123,12 @@ impl<X> Mailbox<X> {
     pub fn new(requests_max: usize, writes: WriteBudget) -> Self {
         let state = State {
             batch: Batch::default(),
-            asleep: false,
             waker: None,
             waking_thread: None,
             is_eager: true,
         };
         Mailbox {
             state: Mutex::new(state),
-            arrived: Condvar::new(),
             requests_max,
             writes,
         }
@@ -163,35 +158,6 @@ impl<X> Mailbox<X> {
     /// Whether no input is queued.
     pub fn is_empty(&self) -> bool {
         self.lock().batch.is_empty()
-    }
-
-    /// Like [`Self::send`] for several inputs. Takes the lock once and wakes the replica's thread at most once.
-    #[deprecated = "use `send`"]
-    pub fn send_all(&self, inputs: impl IntoIterator<Item = X>) {
-        let mut state = self.lock();
-        state.batch.others.extend(inputs);
-        self.signal(state);
-    }
-
-    /// Waits for input or for `deadline`, then moves all queued inputs to `into`, which must be empty.
-    #[deprecated = "use `poll_take`"]
-    pub fn take(&self, into: &mut Batch<X>, deadline: Instant) {
-        assert!(into.is_empty(), "the last batch was not processed");
-        let mut state = self.lock();
-        while state.batch.is_empty() {
-            let remaining = deadline.saturating_duration_since(Instant::now());
-            if remaining.is_zero() {
-                break;
-            }
-            state.asleep = true;
-            state = self
-                .arrived
-                .wait_timeout(state, remaining)
-                .expect("no holder of the lock panics")
-                .0;
-            state.asleep = false;
-        }
-        std::mem::swap(&mut state.batch, into);
     }
 
     /// Moves all queued inputs to `into`, which must be empty. If the mailbox is empty, the next input wakes the task.
@@ -226,14 +192,10 @@ impl<X> Mailbox<X> {
     }
 
     fn signal(&self, mut state: MutexGuard<'_, State<X>>) {
-        let asleep = std::mem::take(&mut state.asleep);
         let waker = state.waker.take();
         drop(state);
         if let Some(waker) = waker {
             waker.wake();
-        }
-        if asleep {
-            self.arrived.notify_one();
         }
     }
 }
@@ -392,14 +354,6 @@ mod tests {
         assert_eq!(mailbox.read(read), Ok(()), "reads pass");
         taken.writes.pop();
         assert_eq!(send(5), Ok(()));
-    }
-
-    #[test]
-    #[allow(deprecated)]
-    fn a_deadline_ends_the_wait() {
-        let mut batch = Batch::<u64>::default();
-        Mailbox::new(1, unlimited()).take(&mut batch, Instant::now() + Duration::from_millis(5));
-        assert!(batch.is_empty());
     }
 
     struct Wakes(Mutex<usize>);

@@ -260,13 +260,6 @@ impl WatchHandle {
         self.0.refused.get()
     }
 
-    /// A hub that does not run.
-    pub(crate) fn stopped() -> WatchHandle {
-        let hub = WatchHandle(Arc::default());
-        hub.stop();
-        hub
-    }
-
     /// Ends [`WatchDriver::run`], and with it all streams.
     pub fn stop(&self) {
         let mut queue = self.0.lock();

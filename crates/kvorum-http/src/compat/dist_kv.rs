@@ -11,8 +11,8 @@ use http::header::X_CONTENT_TYPE_OPTIONS;
 use http::{HeaderValue, Request, Response};
 use hyper::body::Incoming;
 use kvorum_api::audit::Subject;
+use kvorum_api::context::Context;
 use kvorum_api::core::Core;
-use kvorum_api::grpc::context::Context;
 use kvorum_api::replica::handle::WriteError;
 use kvorum_model::{
     Command, Compare, CompareResult, CompareTarget, DeleteRangeRequest, Error, KeyRange, PutRequest,

@@ -16,8 +16,6 @@ use kvorum_proto::raft_pb::raft_service_server::RaftService;
 use kvorum_proto::status_of;
 use tonic::Status;
 
-#[allow(deprecated)]
-pub use crate::released::add;
 pub use raft_kv::RaftKv;
 pub use raft_kv_store::RaftKvStore;
 

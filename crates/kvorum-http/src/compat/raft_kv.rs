@@ -8,8 +8,8 @@
 use http::{HeaderMap, Request as HttpRequest, Response as HttpResponse, StatusCode};
 use hyper::body::Incoming;
 use kvorum_api::audit::Subject;
+use kvorum_api::context::Context;
 use kvorum_api::core::Core;
-use kvorum_api::grpc::context::Context;
 use kvorum_api::names::state_name;
 use kvorum_api::rpc;
 use kvorum_model::{Command, DeleteRangeRequest, KeyRange, PutRequest, RangeRequest, Reply};

@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use http::request::Parts;
+use kvorum_api::context::Context;
 use kvorum_api::core::Core;
 use kvorum_api::core::access::reads::Answered;
-use kvorum_api::grpc::context::Context;
 use kvorum_api::grpc::routes::Services;
 use kvorum_api::methods::rpc::Rpc;
 use kvorum_api::rpc;

@@ -6,9 +6,9 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use kvorum_api::context::Context;
 use kvorum_api::core::Core;
 use kvorum_api::core::access::admission::Admission;
-use kvorum_api::grpc::context::Context;
 use kvorum_model::{KeyRange, KeyValue, RangeRequest, Revision, SortOrder, SortTarget};
 use kvorum_proto::Outcome;
 use kvorum_proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};

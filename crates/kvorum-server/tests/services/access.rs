@@ -5,10 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use kvorum_api::methods::{METHODS, MethodInfo, Permission as Needs, Shape};
 use kvorum_proto::authpb::{Permission, permission::Type};
 use kvorum_proto::etcdserverpb::auth_client::AuthClient;
 use kvorum_proto::etcdserverpb::{self as pb, kv_client::KvClient};
-use kvorum_server::methods::{METHODS, MethodInfo, Permission as Needs, Shape};
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};

@@ -3,13 +3,13 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use kvorum_api::audit::{Audit, AuditOptions, OnAuditFailure};
+use kvorum_options::LogOutput;
 use kvorum_proto::etcdserverpb as pb;
 use kvorum_proto::etcdserverpb::kv_client::KvClient;
 use kvorum_proto::etcdserverpb::watch_request::RequestUnion;
 use kvorum_proto::kv::{GetRequest, kv_store_client::KvStoreClient};
 use kvorum_proto::kvorum::v1::JoinTokenCreateRequest;
-use kvorum_server::audit::{Audit, AuditOptions, OnAuditFailure};
-use kvorum_server::options::LogOutput;
 use prost::Message;
 use serde_json::{Value, json};
 

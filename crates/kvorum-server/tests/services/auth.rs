@@ -3,17 +3,17 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use kvorum_api::grpc::context::Context;
-use kvorum_api::jwt::Jwt;
+use kvorum_api::auth::jwt::Jwt;
+use kvorum_api::context::Context;
 use kvorum_model::{AuthCommand, Caller, Command, KeyRange, LogEntry, Origin, PutRequest, Secret};
 use kvorum_mvcc::watch::{WatchOutput, WatchRequest};
+use kvorum_options::{AuthOptions, BCRYPT_COST_MIN, JwtOptions, SignMethod};
 use kvorum_proto::Outcome;
 use kvorum_proto::authpb::permission::Type;
 use kvorum_proto::etcdserverpb::auth_client::AuthClient;
 use kvorum_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use kvorum_proto::etcdserverpb::{self as pb, kv_client::KvClient, lease_client::LeaseClient};
 use kvorum_proto::kvorum::v1::{JoinTokenCreateRequest, RegisterSessionRequest, kvorum_client::KvorumClient};
-use kvorum_server::options::{AuthOptions, BCRYPT_COST_MIN, JwtOptions, SignMethod};
 use tonic::{Code, Request, Status};
 
 use crate::access::{Guarded, add_user, log_in, permission, turn_on};

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use kvorum_api::shared::delegation::for_member;
+use kvorum_api::admin::operations::Answer;
+use kvorum_api::core::delegation::for_member;
 use kvorum_model::{ClusterSize, Command, Content, LogEntry, Note, Origin, PutResponse, Reply};
 use kvorum_node::WriteFailure;
 use kvorum_proto::Outcome;
 use kvorum_proto::kvorum::v1::{PeerWriteRequest, PeerWriteResponse};
-use kvorum_server::operations::Answer;
 use tonic::Status;
 
 use crate::etcd_kv::{client, put};

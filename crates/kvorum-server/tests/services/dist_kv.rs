@@ -1,8 +1,8 @@
 //! "dist-kv-store": one test a line of what it promises, over raw HTTP, to the byte.
 
 use kvorum_node::{AdminError, ReadFailure, WriteFailure};
+use kvorum_options::CompatOptions;
 use kvorum_proto::kvorum::v1::{JoinRequest, kvorum_client::KvorumClient};
-use kvorum_server::CompatOptions;
 use tonic::Code;
 
 use crate::etcd_kv::put;

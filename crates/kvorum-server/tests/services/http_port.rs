@@ -6,9 +6,9 @@ use bytes::Bytes;
 use http::{HeaderMap, Request};
 use http_body_util::{BodyExt, Full};
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use kvorum_options::Address;
+use kvorum_port::http::{HttpLimits, listen};
 use kvorum_proto::etcdserverpb::kv_client::KvClient;
-use kvorum_server::http::{HttpLimits, listen};
-use kvorum_server::options::Address;
 
 use crate::etcd_kv::{get, put};
 use crate::etcd_watch::Watching;

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
-use kvorum_api::jwt::Jwt;
+use kvorum_api::audit::{Audit, AuditOptions};
+use kvorum_api::auth::jwt::Jwt;
+use kvorum_options::{JwtOptions, LogOutput, SignMethod};
 use kvorum_proto::etcdserverpb::request_op::Request as Op;
 use kvorum_proto::etcdserverpb::response_op::Response as Done;
 use kvorum_proto::etcdserverpb::{self as pb};
-use kvorum_server::audit::{Audit, AuditOptions};
-use kvorum_server::options::{JwtOptions, LogOutput, SignMethod};
 use prost::Message;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

@@ -28,7 +28,6 @@ mod lists;
 mod long_calls;
 mod maintenance;
 mod raft_kv;
-mod released;
 mod replica;
 mod rest;
 mod surfaces;

@@ -2,14 +2,14 @@
 
 use std::time::{Duration, Instant};
 
+use kvorum_api::admin::operations::Quota;
+use kvorum_api::replica::handle::StoreMetrics;
 use kvorum_proto::SNAPSHOT_FORMAT;
 use kvorum_proto::etcdserverpb::alarm_request::AlarmAction;
 use kvorum_proto::etcdserverpb::downgrade_request::DowngradeAction;
 use kvorum_proto::etcdserverpb::kv_client::KvClient;
 use kvorum_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use kvorum_proto::etcdserverpb::{self as etcd, AlarmType};
-use kvorum_server::handle::StoreMetrics;
-use kvorum_server::operations::Quota;
 use sha2::{Digest, Sha256};
 use tokio::sync::oneshot;
 use tokio::time::timeout;

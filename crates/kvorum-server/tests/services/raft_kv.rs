@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use kvorum_node::{ReadFailure, WriteFailure};
+use kvorum_options::CompatOptions;
 use kvorum_proto::Outcome;
 use kvorum_proto::etcdserverpb::kv_client::KvClient;
 use kvorum_proto::kv_pb::{self as pb, kv_service_client::KvServiceClient};
 use kvorum_proto::raft_pb::{InfoRequest, InfoResponse, raft_service_client::RaftServiceClient};
-use kvorum_server::CompatOptions;
 use tonic::{Code, Request};
 
 use crate::etcd_kv::put;

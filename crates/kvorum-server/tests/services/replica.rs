@@ -9,13 +9,24 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
 
 use kvorum_api::admin::operations::Answer;
+use kvorum_api::audit::Audit;
 use kvorum_api::auth::jwt::Jwt;
 use kvorum_api::core::Core;
+use kvorum_api::core::access::reads::Reads;
 use kvorum_api::core::conditions::Conditions;
 use kvorum_api::core::peers::PeerCalls;
 use kvorum_api::core::report::Reporter;
 use kvorum_api::core::site::{Cards, Question, Silence, Unanswered};
 use kvorum_api::core::standby::AskSource;
+use kvorum_api::grpc::routes::RoutesBuilder;
+use kvorum_api::memory::budget::Budget;
+use kvorum_api::memory::write_budget::WriteBudget;
+use kvorum_api::metrics::Metrics;
+use kvorum_api::replica::handle::{
+    HandleOptions, Identity, ReplicaHandle, ReplicaPort, StoreMetrics, replica_handle,
+};
+use kvorum_api::replica::mailbox::{Batch, Mailbox};
+use kvorum_api::replica::watching::{WatchHandle, watch_hub};
 use kvorum_model::{LogEntry, MemberRecord};
 use kvorum_mvcc::watch::HubOptions;
 use kvorum_mvcc::{ApplyEntry, ClusterState, MemStore, Payload, StateMachine};
@@ -24,25 +35,14 @@ use kvorum_node::{
 };
 use kvorum_options::MemberOptions;
 use kvorum_options::etcd::Serves;
+use kvorum_options::{Address, AuthOptions, BCRYPT_COST_MIN, CompatOptions};
+use kvorum_port::http::{HttpLimits, HttpServer, Phase, listen};
 use kvorum_proto::current::{
     JoinRequest, JoinResponse, PeerChangeRequest, PeerChangeResponse, PeerReportRequest, PeerReportResponse,
     PeerWriteRequest, PeerWriteResponse,
 };
 use kvorum_raft::{Configuration, LogId, Role};
-use kvorum_server::audit::Audit;
-use kvorum_server::budget::Budget;
-use kvorum_server::handle::{
-    HandleOptions, Identity, ReplicaHandle, ReplicaPort, StoreMetrics, replica_handle,
-};
-use kvorum_server::http::{HttpLimits, HttpServer, Phase, listen};
-use kvorum_server::mailbox::{Batch, Mailbox};
-use kvorum_server::metrics::Metrics;
 use kvorum_server::offers::routes_of;
-use kvorum_server::options::{Address, AuthOptions, BCRYPT_COST_MIN, CompatOptions};
-use kvorum_server::reads::Reads;
-use kvorum_server::routes::{Routes, RoutesBuilder};
-use kvorum_server::watching::{WatchHandle, watch_hub};
-use kvorum_server::write_budget::WriteBudget;
 use tonic::Status;
 use tonic::transport::Channel;
 
@@ -243,13 +243,6 @@ impl Server {
     }
 
     pub fn with(setting: Setting) -> Server {
-        Server::with_routes(setting, |core| {
-            routes_of(RoutesBuilder::default(), core, Serves::All)
-        })
-    }
-
-    /// Starts a server with other routes than those of the binary's client port.
-    pub fn with_routes(setting: Setting, routes: impl FnOnce(&Core) -> Routes) -> Server {
         let options = setting.options();
         let machine = StateMachine::open(MemStore::new(), kvorum_mvcc::Options::default()).unwrap();
         let writes = WriteBudget::new(options.write_bytes_max);
@@ -322,7 +315,7 @@ impl Server {
             let pending = pending.clone();
             async move { pending.dispatch(worker).await }
         };
-        let listeners = vec![(listener, routes(&core))];
+        let listeners = vec![(listener, routes_of(RoutesBuilder::default(), &core, Serves::All))];
         let limits = HttpLimits {
             names_clients: core.audit.is_on(),
             ..setting.limits

@@ -1,10 +1,10 @@
 //! One keyspace under all surfaces, and what they share.
 
 use kvorum_node::ReadFailure;
+use kvorum_options::CompatOptions;
 use kvorum_proto::etcdserverpb::{RangeRequest, kv_client::KvClient};
 use kvorum_proto::kv::{self, kv_store_client::KvStoreClient};
 use kvorum_proto::kv_pb::{self, kv_service_client::KvServiceClient};
-use kvorum_server::CompatOptions;
 
 use crate::etcd_kv::put;
 use crate::replica::{Server, Setting, Trouble};

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use http::Response;
 use hyper::service::service_fn;
-use kvorum_server::http::{HttpLimits, HttpServer, Phase, listen};
-use kvorum_server::options::Address;
-use kvorum_server::routes::Routes;
-use kvorum_server::sockets::Socket;
+use kvorum_api::grpc::routes::Routes;
+use kvorum_options::Address;
+use kvorum_port::http::{HttpLimits, HttpServer, Phase, listen};
+use kvorum_port::sockets::Socket;
 use kvorum_tls::{ServerOptions, ServerTls};
 use tonic::body::Body;
 

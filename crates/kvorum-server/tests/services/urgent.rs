@@ -3,7 +3,7 @@
 use std::sync::mpsc;
 use std::time::Duration;
 
-use kvorum_api::grpc::context::Context;
+use kvorum_api::context::Context;
 use kvorum_api::replica::handle::WriteError;
 use kvorum_proto::authpb::permission::Type;
 use kvorum_proto::etcdserverpb::{self as pb, lease_client::LeaseClient};

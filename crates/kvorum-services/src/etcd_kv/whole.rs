@@ -8,7 +8,7 @@ use kvorum_proto::etcdserverpb as pb;
 use tonic::{Request, Response, Status};
 
 use super::{EtcdKv, holding, unexpected};
-use crate::Context;
+use kvorum_api::context::Context;
 
 impl EtcdKv {
     pub(crate) async fn whole_range(

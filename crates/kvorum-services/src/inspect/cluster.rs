@@ -4,9 +4,9 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use kvorum_api::activity::{merge_top, now_ms};
-use kvorum_api::admin::member_list::members;
 use kvorum_api::audit::Subject;
 use kvorum_api::core::Core;
+use kvorum_api::core::member_list::members;
 use kvorum_api::limits::merge_holders;
 use kvorum_api::names::member_name;
 use kvorum_node::{NodeStatus, Upgrade};
@@ -16,7 +16,7 @@ use tonic::{Code, Status};
 
 use super::doctor::Cluster;
 use super::limit;
-use crate::Context;
+use kvorum_api::context::Context;
 
 /// How long another member may take to answer.
 const PATIENCE: Duration = Duration::from_secs(2);

@@ -18,7 +18,7 @@ use kvorum_proto::current as pb;
 use kvorum_proto::status_of;
 use tonic::Status;
 
-use crate::Context;
+use kvorum_api::context::Context;
 
 /// The most items in one response.
 const LIMIT_MAX: u32 = 10_000;

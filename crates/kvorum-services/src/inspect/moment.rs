@@ -11,7 +11,7 @@ use kvorum_proto::kvorum::v1::moment_request::Moment;
 use kvorum_proto::status_of;
 use tonic::Status;
 
-use crate::Context;
+use kvorum_api::context::Context;
 
 pub(super) async fn moment(
     core: &Core,

@@ -22,7 +22,8 @@ use tonic::Status;
 use tonic::metadata::MetadataMap;
 
 use super::{LIMIT_MAX, difference, invalid, limit, one_key};
-use crate::{Context, unexpected};
+use crate::unexpected;
+use kvorum_api::context::Context;
 
 /// What a key takes in a transaction beside its value and two copies of its name, in bytes.
 const STEP_OVERHEAD_BYTES: usize = 128;

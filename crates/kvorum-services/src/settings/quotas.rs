@@ -8,7 +8,7 @@ use kvorum_proto::current::QuotaChange;
 use kvorum_proto::refused;
 use tonic::Status;
 
-use crate::Context;
+use kvorum_api::context::Context;
 
 /// A smaller limit is a size whose unit was forgotten.
 const LIMIT_BYTES_MIN: u64 = 1 << 20;

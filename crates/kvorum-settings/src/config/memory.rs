@@ -15,8 +15,6 @@ use kvorum_options::MemberOptions;
 
 pub use crate::assignment::format_memory as format;
 use crate::assignment::{Assignment, Origin};
-#[allow(deprecated)]
-pub use crate::released::report;
 
 /// The settings whose defaults scale with the memory budget, as `(name, default, minimum)`. Sizes are in bytes. The
 /// default applies when the budget is [`MEMORY_BUDGET`].

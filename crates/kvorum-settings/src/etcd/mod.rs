@@ -32,8 +32,6 @@ use values::{ValueSource, Values};
 
 use crate::config::env::is_of_standby;
 use crate::config::{self, Flags, Sources};
-#[allow(deprecated)]
-pub use crate::released::{Plan, Start, own_config, read, read_file, read_with_force, restored_member};
 use crate::start::{EnvFile, StoreFlags, Variables};
 
 /// The etcd flags that the user set, as `(name, value)`.

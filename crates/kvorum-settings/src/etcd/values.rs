@@ -5,8 +5,6 @@ use std::fmt;
 use std::time::Duration;
 
 use super::flags::{Flag, Kind, find};
-#[allow(deprecated)]
-pub use crate::released::Place;
 
 /// The source of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

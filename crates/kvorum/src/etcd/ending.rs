@@ -5,8 +5,8 @@
 use std::io::ErrorKind;
 use std::path::Path;
 
+use kvorum_runtime::{ServeError, StartError, has_data};
 use kvorum_server::MemberOptions;
-use kvorum_server::runtime::{ServeError, StartError, has_data};
 use kvorum_settings::config::LogFormat;
 
 /// Scripts keep notes in the data directory, such as the ID of the member. A larger file may be a snapshot.

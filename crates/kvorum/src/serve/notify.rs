@@ -3,7 +3,7 @@
 use std::os::unix::net::UnixDatagram;
 use std::time::{Duration, Instant};
 
-use kvorum_server::runtime::Availability;
+use kvorum_runtime::Availability;
 
 /// Time limit to send a state, if the supervisor's queue is full.
 const SEND_TIMEOUT: Duration = Duration::from_secs(1);

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use kvorum_model::{KeyValue, RangeRequest, RangeResponse, ResponseOp, SortTarget, TxnRequest, TxnResponse};
-use kvorum_mvcc::{Listing, Reserve, StoreError, walk_at_most};
+use kvorum_mvcc::{Reserve, StoreError, walk_at_most};
 use kvorum_proto::Reason;
 use tonic::{Code, Status};
 
@@ -70,14 +70,6 @@ pub struct Answered<T> {
     pub seen: AtRevision<T>,
     /// The reserved memory, which is released on drop; `None` if the answer is small.
     pub held: Option<Held>,
-}
-
-/// The answer of the deprecated `Core::list`.
-pub enum Listed {
-    /// All records are in memory.
-    Read(RangeResponse),
-    /// The answer is large. Its size is known, but its records are not read yet.
-    Unread(Listing),
 }
 
 /// The result of one run of a read.

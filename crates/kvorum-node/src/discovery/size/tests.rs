@@ -118,10 +118,10 @@ fn size_outlasts_restart_snapshot_and_forcing_but_not_a_restore() {
 }
 
 #[test]
-#[allow(deprecated)]
-fn released_command_replaces_a_note() {
+fn size_in_a_reserved_id_replaces_a_note() {
     let mut member = Member::at_level(7);
     member.apply(member.entry(5));
-    assert_eq!(member.apply(Size::change(&member.0.cluster(), 3).into()), Some(3));
+    let command = crate::reserved_ids::record_size(Size::next(&member.0.cluster(), 3));
+    assert_eq!(member.apply(command.into()), Some(3));
     assert_eq!(member.apply(member.entry(1)), Some(1));
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use kvorum_server::methods::METHODS as TABLE;
+use kvorum_api::methods::METHODS as TABLE;
 
 /// A gRPC method, by its path. The test also calls it through the JSON gateway if it has a path there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
