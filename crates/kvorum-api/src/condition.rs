@@ -17,8 +17,8 @@ use std::time::Instant;
 
 use kvorum_metrics::Exposition;
 use kvorum_model::Alarm;
-use kvorum_proto::current::finding::Severity;
-use kvorum_proto::current::{MemberCondition, MemberReport, StatusResponse};
+use kvorum_proto::kvorum::v1::finding::Severity;
+use kvorum_proto::kvorum::v1::{MemberCondition, MemberReport, StatusResponse};
 
 pub use self::finding::detail_about;
 pub use self::older::backup_error;

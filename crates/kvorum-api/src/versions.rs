@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use kvorum_mvcc::Author;
 use kvorum_mvcc::inspect::Version;
-use kvorum_proto::current as pb;
+use kvorum_proto::kvorum::v1 as pb;
 
 /// The message for a version of `key`.
 pub fn version_message(key: Bytes, version: Version) -> pb::Version {

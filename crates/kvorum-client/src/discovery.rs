@@ -9,7 +9,8 @@ impl Client {
     /// # Errors
     /// See [`Error`].
     pub async fn cluster_found(&self) -> Result<FoundResponse, Error> {
-        self.read("/kvorum.v1.Discovery/Found", FoundRequest {}).await
+        self.read("/kvorum.v1.Discovery/Found", FoundRequest { force: false })
+            .await
     }
 
     /// Like [`Client::cluster_found`], but also against evidence of an earlier cluster, such as a backup or data that was set aside.
@@ -17,7 +18,7 @@ impl Client {
     /// # Errors
     /// See [`Error`].
     pub async fn cluster_found_by_force(&self) -> Result<FoundResponse, Error> {
-        let request = kvorum_proto::current::FoundRequest { force: true };
+        let request = FoundRequest { force: true };
         self.read("/kvorum.v1.Discovery/Found", request).await
     }
 

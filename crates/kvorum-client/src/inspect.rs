@@ -1,6 +1,6 @@
 //! The service `kvorum.v1.Inspect`: what is in the store, who uses it, what is wrong, and undo.
 
-use kvorum_proto::{Reason, current};
+use kvorum_proto::Reason;
 use prost::Message;
 
 use crate::call::{Call, answer};
@@ -52,15 +52,6 @@ impl Inspect {
         self.read("/kvorum.v1.Inspect/Usage", request).await
     }
 
-    /// Like [`Self::usage`], with the main prefixes. It is internal to kvorum.
-    #[doc(hidden)]
-    pub async fn current_usage(
-        &self,
-        request: current::UsageRequest,
-    ) -> Result<current::UsageResponse, Error> {
-        self.read("/kvorum.v1.Inspect/Usage", request).await
-    }
-
     /// The revision at a time, or the time of a revision.
     pub async fn moment(&self, request: v1::MomentRequest) -> Result<v1::MomentResponse, Error> {
         self.read("/kvorum.v1.Inspect/Moment", request).await
@@ -71,37 +62,13 @@ impl Inspect {
         self.read("/kvorum.v1.Inspect/Versions", request).await
     }
 
-    /// Like [`Self::versions`], with the authors. It is internal to kvorum.
-    #[doc(hidden)]
-    pub async fn current_versions(
-        &self,
-        request: v1::VersionsRequest,
-    ) -> Result<current::VersionsResponse, Error> {
-        self.read("/kvorum.v1.Inspect/Versions", request).await
-    }
-
     /// The changes below a prefix, the oldest first.
     pub async fn changes(&self, request: v1::ChangesRequest) -> Result<v1::ChangesResponse, Error> {
         self.read("/kvorum.v1.Inspect/Changes", request).await
     }
 
-    /// Like [`Self::changes`], with the authors. It is internal to kvorum.
-    #[doc(hidden)]
-    pub async fn current_changes(
-        &self,
-        request: v1::ChangesRequest,
-    ) -> Result<current::ChangesResponse, Error> {
-        self.read("/kvorum.v1.Inspect/Changes", request).await
-    }
-
     /// The keys that differ between two revisions.
     pub async fn diff(&self, request: v1::DiffRequest) -> Result<v1::DiffResponse, Error> {
-        self.read("/kvorum.v1.Inspect/Diff", request).await
-    }
-
-    /// Like [`Self::diff`], with the authors. It is internal to kvorum.
-    #[doc(hidden)]
-    pub async fn current_diff(&self, request: v1::DiffRequest) -> Result<current::DiffResponse, Error> {
         self.read("/kvorum.v1.Inspect/Diff", request).await
     }
 
@@ -118,24 +85,12 @@ impl Inspect {
         self.read("/kvorum.v1.Inspect/PlanUndo", request).await
     }
 
-    /// Like [`Self::plan_undo`], with the authors. It is internal to kvorum.
-    #[doc(hidden)]
-    pub async fn current_plan_undo(&self, request: v1::UndoRequest) -> Result<current::UndoResponse, Error> {
-        self.read("/kvorum.v1.Inspect/PlanUndo", request).await
-    }
-
     /// Gives keys the value and lease of an earlier revision. Set `revision` to that of the plan, so that no attempt
     /// overwrites a later change. The response lacks the keys that an attempt with a lost answer has reverted.
     ///
     /// # Errors
     /// After any error, a part of the keys may be reverted. The call may be repeated.
     pub async fn undo(&self, request: v1::UndoRequest) -> Result<v1::UndoResponse, Error> {
-        self.current_undo(request).await.map(Into::into)
-    }
-
-    /// Like [`Self::undo`], with the authors. It is internal to kvorum.
-    #[doc(hidden)]
-    pub async fn current_undo(&self, request: v1::UndoRequest) -> Result<current::UndoResponse, Error> {
         let call = Call::new("/kvorum.v1.Inspect/Undo", request).flag(self.undo_flag);
         let send = || async { answer(self.client.write_idempotent_call(&call).await?) };
         self.client.at_a_server_since("0.3.0", send).await
@@ -155,12 +110,12 @@ impl Inspect {
 
     /// How a user can log in; `None` if the server is older than 0.6.0. It is internal to kvorum.
     #[doc(hidden)]
-    pub async fn login(&self, user: &str) -> Result<Option<current::Login>, Error> {
+    pub async fn login(&self, user: &str) -> Result<Option<v1::Login>, Error> {
         let request = v1::PermitsRequest {
             user: user.to_owned(),
             ..v1::PermitsRequest::default()
         };
-        let response: Result<current::PermitsResponse, Error> =
+        let response: Result<v1::PermitsResponse, Error> =
             self.read("/kvorum.v1.Inspect/Permits", request).await;
         match response {
             Err(Error::Rejected {
@@ -176,22 +131,9 @@ impl Inspect {
         self.read("/kvorum.v1.Inspect/Top", request).await
     }
 
-    /// Like [`Self::top`], with the fields that the released message lacks. It is internal to kvorum.
-    #[doc(hidden)]
-    pub async fn current_top(&self, request: v1::TopRequest) -> Result<current::TopResponse, Error> {
-        self.read("/kvorum.v1.Inspect/Top", request).await
-    }
-
     /// A report of each member, and what is wrong.
     pub async fn checkup(&self, request: v1::CheckupRequest) -> Result<v1::CheckupResponse, Error> {
         self.read("/kvorum.v1.Inspect/Checkup", request).await
-    }
-
-    /// Like [`Self::checkup`], with the fields that the released message lacks. It is internal to kvorum.
-    #[doc(hidden)]
-    pub async fn current_checkup(&self) -> Result<current::CheckupResponse, Error> {
-        self.read("/kvorum.v1.Inspect/Checkup", v1::CheckupRequest::default())
-            .await
     }
 
     /// The continuous backup, as one member sees it.

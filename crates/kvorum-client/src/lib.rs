@@ -164,17 +164,6 @@ pub mod proto {
     pub use kvorum_proto::v3lockpb as lock;
     #[doc(hidden)]
     pub use kvorum_proto::{EtcdError, Reason};
-
-    /// The messages with all their fields, for kvorum's commands. The services stay out: with a hidden path, their traits count as sealed.
-    #[doc(hidden)]
-    pub mod current {
-        pub use kvorum_proto::current::{
-            BackupStatus, CheckupResponse, Difference, Finding, Holder, Login, MainPrefix, Member,
-            MemberReport, QuotaChange, QuotaStatus, Role, SetSettingsRequest, SettingsResponse,
-            StatusResponse, Suffrage, TopResponse, UndoResponse, UndoStep, UsageRequest, UsageResponse,
-            Version, finding, member_report, undo_step,
-        };
-    }
 }
 
 /// Largest answer that is accepted, in bytes: a server's memory limit for unary answers, plus headers.
@@ -475,12 +464,6 @@ impl Client {
     pub async fn status(&self) -> Result<v1::StatusResponse, Error> {
         let request = v1::StatusRequest {};
         self.read("/kvorum.v1.Kvorum/Status", request).await
-    }
-
-    /// Like [`Client::status`], with the fields that the released message lacks. It is internal to kvorum.
-    #[doc(hidden)]
-    pub async fn current_status(&self) -> Result<proto::current::StatusResponse, Error> {
-        self.read("/kvorum.v1.Kvorum/Status", v1::StatusRequest {}).await
     }
 
     /// The members, read linearizably.

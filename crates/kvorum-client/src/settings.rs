@@ -1,11 +1,10 @@
 //! The settings that all members of a cluster share. Members of version 0.3.0 and older do not have these methods.
 
-use crate::proto::current;
 use crate::proto::v1::{GetSettingsRequest, SetSettingsRequest, SettingsResponse};
 use crate::{Client, Error};
 
 impl Client {
-    /// The length of the history, and the limit on keys.
+    /// The length of the history, the limit on keys, and the quotas.
     ///
     /// # Errors
     /// See [`Error`].
@@ -20,23 +19,6 @@ impl Client {
     /// [`Error::Rejected`] for a lower limit on keys, for a shorter history without `shortens_history_ms`, and while an upgrade is
     /// not finished. The call may be repeated.
     pub async fn set_settings(&self, request: SetSettingsRequest) -> Result<SettingsResponse, Error> {
-        let send = || self.admin("/kvorum.v1.Settings/Set", request);
-        self.at_a_server_since("0.4.0", send).await
-    }
-
-    /// Like [`Self::settings`], with the quotas. It is internal to kvorum.
-    #[doc(hidden)]
-    pub async fn current_settings(&self) -> Result<current::SettingsResponse, Error> {
-        let send = || self.read("/kvorum.v1.Settings/Get", GetSettingsRequest {});
-        self.at_a_server_since("0.4.0", send).await
-    }
-
-    /// Like [`Self::set_settings`], with the quotas. It is internal to kvorum.
-    #[doc(hidden)]
-    pub async fn current_set_settings(
-        &self,
-        request: current::SetSettingsRequest,
-    ) -> Result<current::SettingsResponse, Error> {
         let send = || self.admin("/kvorum.v1.Settings/Set", request);
         self.at_a_server_since("0.4.0", send).await
     }

@@ -4,24 +4,28 @@
 #![allow(clippy::unwrap_used)]
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::convert::Infallible;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use kvorum_client::proto::election::{self, election_server};
-use kvorum_client::proto::etcd::{self, kv_server, watch_server};
-use kvorum_client::proto::mvcc;
-use kvorum_client::proto::v1::{self, kvorum_server};
+use kvorum_client::proto::{election, etcd, mvcc, v1};
 use kvorum_client::{Client, Error, ErrorKind, Options, Update, WatchItem, WatchOptions, prefix_range};
 use kvorum_proto::{Outcome, Reason};
+use prost::Message;
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::TcpListenerStream;
 use tokio_stream::{Stream, StreamExt};
+use tonic::body::Body;
+use tonic::codegen::{BoxFuture, Service, http};
+use tonic::server::Grpc;
 use tonic::{Code, Request, Response, Status, Streaming};
+use tonic_prost::ProstCodec;
 
 type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
@@ -65,12 +69,8 @@ impl Server {
         let server = Server(Arc::new(Mutex::new(script)));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let router = tonic::transport::Server::builder()
-            .add_service(kv_server::KvServer::new(server.clone()))
-            .add_service(watch_server::WatchServer::new(server.clone()))
-            .add_service(election_server::ElectionServer::new(server.clone()))
-            .add_service(kvorum_server::KvorumServer::new(server.clone()));
-        tokio::spawn(router.serve_with_incoming(TcpListenerStream::new(listener)));
+        let incoming = TcpListenerStream::new(listener);
+        tokio::spawn(tonic::transport::Server::builder().serve_with_incoming(server.clone(), incoming));
         (server, address)
     }
 
@@ -90,11 +90,9 @@ fn no<T>() -> Result<Response<T>, Status> {
     Err(Status::unimplemented("not in this test"))
 }
 
-#[tonic::async_trait]
-impl kv_server::Kv for Server {
-    type RangeStreamStream = Answers<etcd::RangeStreamResponse>;
-
-    async fn put(&self, request: Request<etcd::PutRequest>) -> Result<Response<etcd::PutResponse>, Status> {
+// The gRPC methods.
+impl Server {
+    async fn put(self, request: Request<etcd::PutRequest>) -> Result<Response<etcd::PutResponse>, Status> {
         let session = request
             .metadata()
             .get("kvorum-session")
@@ -128,7 +126,7 @@ impl kv_server::Kv for Server {
     }
 
     async fn range(
-        &self,
+        self,
         request: Request<etcd::RangeRequest>,
     ) -> Result<Response<etcd::RangeResponse>, Status> {
         let delay = self.script().delay;
@@ -142,39 +140,20 @@ impl kv_server::Kv for Server {
             .pop_front()
             .map_or_else(no, |answer| answer.map(Response::new))
     }
-    async fn range_stream(
-        &self,
-        _: Request<etcd::RangeRequest>,
-    ) -> Result<Response<Self::RangeStreamStream>, Status> {
-        no()
-    }
-    async fn delete_range(
-        &self,
-        _: Request<etcd::DeleteRangeRequest>,
-    ) -> Result<Response<etcd::DeleteRangeResponse>, Status> {
-        no()
-    }
-    async fn txn(&self, _: Request<etcd::TxnRequest>) -> Result<Response<etcd::TxnResponse>, Status> {
-        no()
-    }
+
     async fn compact(
-        &self,
+        self,
         _: Request<etcd::CompactionRequest>,
     ) -> Result<Response<etcd::CompactionResponse>, Status> {
         let delay = self.script().delay;
         tokio::time::sleep(delay).await;
         Ok(Response::new(etcd::CompactionResponse { header: header(7) }))
     }
-}
-
-#[tonic::async_trait]
-impl watch_server::Watch for Server {
-    type WatchStream = Answers<etcd::WatchResponse>;
 
     async fn watch(
-        &self,
+        self,
         request: Request<Streaming<etcd::WatchRequest>>,
-    ) -> Result<Response<Self::WatchStream>, Status> {
+    ) -> Result<Response<Answers<etcd::WatchResponse>>, Status> {
         let first = request.into_inner().next().await.unwrap()?;
         let Some(etcd::watch_request::RequestUnion::CreateRequest(create)) = first.request_union else {
             return Err(Status::invalid_argument("the first request creates"));
@@ -188,16 +167,11 @@ impl watch_server::Watch for Server {
             None => Ok(Response::new(Box::pin(tokio_stream::pending()))),
         }
     }
-}
-
-#[tonic::async_trait]
-impl election_server::Election for Server {
-    type ObserveStream = Answers<election::LeaderResponse>;
 
     async fn observe(
-        &self,
+        self,
         _: Request<election::LeaderRequest>,
-    ) -> Result<Response<Self::ObserveStream>, Status> {
+    ) -> Result<Response<Answers<election::LeaderResponse>>, Status> {
         match self.script().leaders.pop_front() {
             Some(answers) => Ok(Response::new(Box::pin(tokio_stream::iter(
                 answers.into_iter().map(Ok),
@@ -206,38 +180,8 @@ impl election_server::Election for Server {
         }
     }
 
-    async fn campaign(
-        &self,
-        _: Request<election::CampaignRequest>,
-    ) -> Result<Response<election::CampaignResponse>, Status> {
-        no()
-    }
-    async fn proclaim(
-        &self,
-        _: Request<election::ProclaimRequest>,
-    ) -> Result<Response<election::ProclaimResponse>, Status> {
-        no()
-    }
-    async fn leader(
-        &self,
-        _: Request<election::LeaderRequest>,
-    ) -> Result<Response<election::LeaderResponse>, Status> {
-        no()
-    }
-    async fn resign(
-        &self,
-        _: Request<election::ResignRequest>,
-    ) -> Result<Response<election::ResignResponse>, Status> {
-        no()
-    }
-}
-
-#[tonic::async_trait]
-impl kvorum_server::Kvorum for Server {
-    type ExportStream = Answers<v1::ExportResponse>;
-
     async fn register_session(
-        &self,
+        self,
         _: Request<v1::RegisterSessionRequest>,
     ) -> Result<Response<v1::RegisterSessionResponse>, Status> {
         let gate = {
@@ -259,9 +203,9 @@ impl kvorum_server::Kvorum for Server {
     }
 
     async fn export(
-        &self,
+        self,
         request: Request<v1::ExportRequest>,
-    ) -> Result<Response<Self::ExportStream>, Status> {
+    ) -> Result<Response<Answers<v1::ExportResponse>>, Status> {
         let mut script = self.script();
         script.export_requests.push(request.into_inner());
         let answers = script.exports.pop_front().unwrap();
@@ -270,86 +214,87 @@ impl kvorum_server::Kvorum for Server {
         ))))
     }
 
-    async fn status(&self, _: Request<v1::StatusRequest>) -> Result<Response<v1::StatusResponse>, Status> {
+    async fn unimplemented(self, _: Request<()>) -> Result<Response<()>, Status> {
         no()
     }
-    async fn members(&self, _: Request<v1::MembersRequest>) -> Result<Response<v1::MembersResponse>, Status> {
-        no()
+}
+
+type Call = http::Request<Body>;
+type Reply = BoxFuture<http::Response<Body>, Infallible>;
+
+impl Service<Call> for Server {
+    type Response = http::Response<Body>;
+    type Error = Infallible;
+    type Future = Reply;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
     }
-    async fn member_add(
-        &self,
-        _: Request<v1::MemberAddRequest>,
-    ) -> Result<Response<v1::MemberAddResponse>, Status> {
-        no()
+
+    fn call(&mut self, call: Call) -> Reply {
+        let server = self.clone();
+        match call.uri().path() {
+            "/etcdserverpb.KV/Put" => Method(server, Server::put).unary(call),
+            "/etcdserverpb.KV/Range" => Method(server, Server::range).unary(call),
+            "/etcdserverpb.KV/Compact" => Method(server, Server::compact).unary(call),
+            "/etcdserverpb.Watch/Watch" => Method(server, Server::watch).bidirectional(call),
+            "/v3electionpb.Election/Observe" => Method(server, Server::observe).stream(call),
+            "/kvorum.v1.Kvorum/RegisterSession" => Method(server, Server::register_session).unary(call),
+            "/kvorum.v1.Kvorum/Export" => Method(server, Server::export).stream(call),
+            _ => Method(server, Server::unimplemented).unary(call),
+        }
     }
-    async fn member_promote(
-        &self,
-        _: Request<v1::MemberPromoteRequest>,
-    ) -> Result<Response<v1::MemberPromoteResponse>, Status> {
-        no()
+}
+
+/// A method of the server, in the form that tonic calls.
+struct Method<Q, F>(Server, fn(Server, Request<Q>) -> F);
+
+impl<Q, A, F: Future<Output = Result<Response<A>, Status>>> Service<Request<Q>> for Method<Q, F> {
+    type Response = Response<A>;
+    type Error = Status;
+    type Future = F;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Status>> {
+        Poll::Ready(Ok(()))
     }
-    async fn member_remove(
-        &self,
-        _: Request<v1::MemberRemoveRequest>,
-    ) -> Result<Response<v1::MemberRemoveResponse>, Status> {
-        no()
+
+    fn call(&mut self, request: Request<Q>) -> F {
+        (self.1)(self.0.clone(), request)
     }
-    async fn join(&self, _: Request<v1::JoinRequest>) -> Result<Response<v1::JoinResponse>, Status> {
-        no()
+}
+
+impl<Q: Message + Default + 'static, F: Send + 'static> Method<Q, F> {
+    fn unary<A: Message + 'static>(self, call: Call) -> Reply
+    where
+        F: Future<Output = Result<Response<A>, Status>>,
+    {
+        Box::pin(async move { Ok(Grpc::new(ProstCodec::<A, Q>::default()).unary(self, call).await) })
     }
-    async fn member_replace(
-        &self,
-        _: Request<v1::MemberReplaceRequest>,
-    ) -> Result<Response<v1::MemberReplaceResponse>, Status> {
-        no()
+
+    fn stream<A: Message + 'static, S>(self, call: Call) -> Reply
+    where
+        F: Future<Output = Result<Response<S>, Status>>,
+        S: Stream<Item = Result<A, Status>> + Send + 'static,
+    {
+        Box::pin(async move {
+            Ok(Grpc::new(ProstCodec::<A, Q>::default())
+                .server_streaming(self, call)
+                .await)
+        })
     }
-    async fn member_replace_forced(
-        &self,
-        _: Request<v1::MemberReplaceRequest>,
-    ) -> Result<Response<v1::MemberReplaceResponse>, Status> {
-        no()
-    }
-    async fn member_update(
-        &self,
-        _: Request<v1::MemberUpdateRequest>,
-    ) -> Result<Response<v1::MemberUpdateResponse>, Status> {
-        no()
-    }
-    async fn member_add_learner(
-        &self,
-        _: Request<v1::MemberAddRequest>,
-    ) -> Result<Response<v1::MemberAddResponse>, Status> {
-        no()
-    }
-    async fn join_with_token(
-        &self,
-        _: Request<v1::JoinRequest>,
-    ) -> Result<Response<v1::JoinResponse>, Status> {
-        no()
-    }
-    async fn join_token_create(
-        &self,
-        _: Request<v1::JoinTokenCreateRequest>,
-    ) -> Result<Response<v1::JoinTokenCreateResponse>, Status> {
-        no()
-    }
-    async fn join_token_list(
-        &self,
-        _: Request<v1::JoinTokenListRequest>,
-    ) -> Result<Response<v1::JoinTokenListResponse>, Status> {
-        no()
-    }
-    async fn join_token_delete(
-        &self,
-        _: Request<v1::JoinTokenDeleteRequest>,
-    ) -> Result<Response<v1::JoinTokenDeleteResponse>, Status> {
-        no()
-    }
-    async fn transfer_leadership(
-        &self,
-        _: Request<v1::TransferLeadershipRequest>,
-    ) -> Result<Response<v1::TransferLeadershipResponse>, Status> {
-        no()
+}
+
+impl<Q: Message + Default + 'static, F: Send + 'static> Method<Streaming<Q>, F> {
+    fn bidirectional<A: Message + 'static, S>(self, call: Call) -> Reply
+    where
+        F: Future<Output = Result<Response<S>, Status>>,
+        S: Stream<Item = Result<A, Status>> + Send + 'static,
+    {
+        Box::pin(async move {
+            Ok(Grpc::new(ProstCodec::<A, Q>::default())
+                .streaming(self, call)
+                .await)
+        })
     }
 }
 

@@ -4,8 +4,8 @@ use kvorum_api::activity::now_ms;
 use kvorum_cli::escape;
 use kvorum_cli::moment::format_time;
 use kvorum_client::TlsOptions;
-use kvorum_client::proto::current::finding::Severity;
-use kvorum_client::proto::current::{Finding, MemberReport};
+use kvorum_client::proto::v1::finding::Severity;
+use kvorum_client::proto::v1::{Finding, MemberReport};
 
 /// As for the certificates of members.
 const WARN_BEFORE_MS: u64 = 14 * 24 * 3_600_000;

@@ -1,4 +1,4 @@
-//! The wire: messages and services generated from `proto/`, and the conversions between them and the model.
+//! The wire: messages and clients generated from `proto/`, and the conversions between them and the model.
 //!
 //! The conversions are the validation boundary: what the model has no words for (unknown enum values, an
 //! operation without content) is refused in [`convert`], the rest by the model's own `validate`, and what needs
@@ -11,8 +11,6 @@
 
 pub mod codec;
 pub mod convert;
-#[allow(missing_docs, clippy::all, rustdoc::all)]
-pub mod current;
 mod etcd_error;
 mod reason;
 #[doc(hidden)]

@@ -26,115 +26,21 @@ const FILES: &[&str] = &[
     "grpc/health/v1/health.proto",
 ];
 
-const PACKAGE: &str = "kvorum.v1";
-
-/// The released messages that have grown or contain one that has, each with the number of its last released field.
-const GROWN: &[(&str, i32)] = &[
-    ("ChangesResponse", 4),
-    ("CheckupResponse", 5),
-    ("DiffResponse", 4),
-    ("Difference", 3),
-    ("FoundRequest", 0),
-    ("HistoryWitness", 13),
-    ("IntroduceRequest", 2),
-    ("IntroduceResponse", 8),
-    ("MemberReport", 18),
-    ("PeerReportResponse", 3),
-    ("PermitsResponse", 5),
-    ("SetSettingsRequest", 2),
-    ("SettingsResponse", 6),
-    ("StatusResponse", 60),
-    ("SurveyRequest", 1),
-    ("SurveyResponse", 11),
-    ("TopResponse", 10),
-    ("UndoResponse", 4),
-    ("UndoStep", 2),
-    ("UsageRequest", 2),
-    ("UsageResponse", 8),
-    ("Version", 9),
-    ("VersionsResponse", 2),
-];
-
-/// The messages that only new fields use. They have no released form, and so may grow freely.
-const INTERNAL: &[&str] = &[
-    "DataExtent",
-    "Holder",
-    "Login",
-    "MainPrefix",
-    "MemberCondition",
-    "QuotaChange",
-    "QuotaStatus",
-];
-
-fn last_released_field(message: &str) -> Option<i32> {
-    GROWN
-        .iter()
-        .find(|(name, _)| *name == message)
-        .map(|(_, last)| *last)
-}
-
 fn generate(proto: &Path, out: &Path) {
     // What programs need to know of the messages at run time: without the comments.
     let mut compiler = protox::Compiler::new([proto]).unwrap();
     compiler.include_imports(true).open_files(FILES).unwrap();
     fs::write(out.join("descriptors.bin"), compiler.encode_file_descriptor_set()).unwrap();
 
-    generate_released(proto, out);
-    generate_current(proto, out);
-}
-
-fn builder(out: &Path) -> tonic_prost_build::Builder {
     tonic_prost_build::configure()
         .build_transport(false)
+        // Members have their own router, in `kvorum-api`.
+        .build_server(false)
         // `Bytes` fields are slices of the buffer that the request arrived in: nothing is copied.
         .bytes(".")
         .out_dir(out)
-}
-
-/// Writes all packages and their services, without the fields that came after a release.
-fn generate_released(proto: &Path, out: &Path) {
-    let mut descriptors = protox::compile(FILES, [proto]).unwrap();
-    let files = descriptors
-        .file
-        .iter_mut()
-        .filter(|file| file.package() == PACKAGE);
-    for message in files.flat_map(|file| &mut file.message_type) {
-        if let Some(last) = last_released_field(message.name()) {
-            message.field.retain(|field| field.number() <= last);
-        }
-    }
-
-    // The generator leaves out a message that has a path elsewhere.
-    let builder = INTERNAL.iter().fold(builder(out), |builder, name| {
-        builder.extern_path(format!(".{PACKAGE}.{name}"), format!("crate::current::{name}"))
-    });
-    builder.compile_fds(descriptors).unwrap();
-}
-
-/// Writes the grown and the internal messages with all their fields. They refer to the released form of all other types.
-fn generate_current(proto: &Path, out: &Path) {
-    let scratch = tempfile::tempdir().unwrap();
-    let mut builder = builder(scratch.path());
-    let mut descriptors = protox::compile(FILES, [proto]).unwrap();
-    for file in descriptors
-        .file
-        .iter_mut()
-        .filter(|file| file.package() == PACKAGE)
-    {
-        file.service.clear();
-        let messages = file.message_type.iter().map(|message| message.name());
-        let types = messages.chain(file.enum_type.iter().map(|values| values.name()));
-        for name in types.filter(|name| last_released_field(name).is_none() && !INTERNAL.contains(name)) {
-            builder = builder.extern_path(format!(".{PACKAGE}.{name}"), format!("crate::kvorum::v1::{name}"));
-        }
-    }
-
-    builder.compile_fds(descriptors).unwrap();
-    fs::copy(
-        scratch.path().join(format!("{PACKAGE}.rs")),
-        out.join("current.rs"),
-    )
-    .unwrap();
+        .compile_fds(protox::compile(FILES, [proto]).unwrap())
+        .unwrap();
 }
 
 #[test]

@@ -31,11 +31,11 @@ use kvorum_options::Address;
 use kvorum_options::MemberOptions;
 use kvorum_options::etcd::Serves;
 use kvorum_port::http::{HttpLimits, HttpServer, Phase, listen};
-use kvorum_proto::current::{
+use kvorum_proto::etcdserverpb::{PutRequest, RangeRequest, kv_client::KvClient};
+use kvorum_proto::kvorum::v1::{
     JoinRequest, JoinResponse, PeerChangeRequest, PeerChangeResponse, PeerReportRequest, PeerReportResponse,
     PeerWriteRequest, PeerWriteResponse,
 };
-use kvorum_proto::etcdserverpb::{PutRequest, RangeRequest, kv_client::KvClient};
 use kvorum_raft::{Configuration, LogId, Role};
 use kvorum_server::offers::routes_of;
 use tonic::Status;

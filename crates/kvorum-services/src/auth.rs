@@ -13,7 +13,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use kvorum_model::{Access, AuthCommand, Command, Error, KeyRange, Permission, Reply, Secret};
 use kvorum_mvcc::AuthState;
 use kvorum_proto::authpb::{self, permission::Type};
-use kvorum_proto::etcdserverpb::{self as pb, auth_server::Auth};
+use kvorum_proto::etcdserverpb as pb;
 use kvorum_proto::{Outcome, refused, status_of};
 use tonic::{Request, Response, Status};
 
@@ -381,9 +381,9 @@ fn random_letters() -> Result<Secret, Status> {
     Ok(Secret(letters.into()))
 }
 
-#[tonic::async_trait]
-impl Auth for AuthService {
-    async fn auth_enable(
+// The gRPC methods.
+impl AuthService {
+    pub(crate) async fn auth_enable(
         &self,
         request: Request<pb::AuthEnableRequest>,
     ) -> Result<Response<pb::AuthEnableResponse>, Status> {
@@ -394,7 +394,7 @@ impl Auth for AuthService {
         self.0.counted(rpc!("Auth/AuthEnable"), call).await
     }
 
-    async fn auth_disable(
+    pub(crate) async fn auth_disable(
         &self,
         request: Request<pb::AuthDisableRequest>,
     ) -> Result<Response<pb::AuthDisableResponse>, Status> {
@@ -406,7 +406,7 @@ impl Auth for AuthService {
     }
 
     /// Open to every caller, as in etcd 3.7, because a client must be able to find out whether it has to log in.
-    async fn auth_status(
+    pub(crate) async fn auth_status(
         &self,
         request: Request<pb::AuthStatusRequest>,
     ) -> Result<Response<pb::AuthStatusResponse>, Status> {
@@ -421,7 +421,7 @@ impl Auth for AuthService {
         self.0.counted(rpc!("Auth/AuthStatus"), call).await
     }
 
-    async fn authenticate(
+    pub(crate) async fn authenticate(
         &self,
         request: Request<pb::AuthenticateRequest>,
     ) -> Result<Response<pb::AuthenticateResponse>, Status> {
@@ -431,21 +431,21 @@ impl Auth for AuthService {
             .map_err(retried)
     }
 
-    async fn user_add(
+    pub(crate) async fn user_add(
         &self,
         request: Request<pb::AuthUserAddRequest>,
     ) -> Result<Response<pb::AuthUserAddResponse>, Status> {
         self.0.counted(rpc!("Auth/UserAdd"), self.add_user(request)).await
     }
 
-    async fn user_get(
+    pub(crate) async fn user_get(
         &self,
         request: Request<pb::AuthUserGetRequest>,
     ) -> Result<Response<pb::AuthUserGetResponse>, Status> {
         self.0.counted(rpc!("Auth/UserGet"), self.get_user(request)).await
     }
 
-    async fn user_list(
+    pub(crate) async fn user_list(
         &self,
         request: Request<pb::AuthUserListRequest>,
     ) -> Result<Response<pb::AuthUserListResponse>, Status> {
@@ -457,7 +457,7 @@ impl Auth for AuthService {
         self.0.counted(rpc!("Auth/UserList"), call).await
     }
 
-    async fn user_delete(
+    pub(crate) async fn user_delete(
         &self,
         request: Request<pb::AuthUserDeleteRequest>,
     ) -> Result<Response<pb::AuthUserDeleteResponse>, Status> {
@@ -469,7 +469,7 @@ impl Auth for AuthService {
         self.0.counted(rpc!("Auth/UserDelete"), call).await
     }
 
-    async fn user_change_password(
+    pub(crate) async fn user_change_password(
         &self,
         request: Request<pb::AuthUserChangePasswordRequest>,
     ) -> Result<Response<pb::AuthUserChangePasswordResponse>, Status> {
@@ -478,7 +478,7 @@ impl Auth for AuthService {
             .await
     }
 
-    async fn user_grant_role(
+    pub(crate) async fn user_grant_role(
         &self,
         request: Request<pb::AuthUserGrantRoleRequest>,
     ) -> Result<Response<pb::AuthUserGrantRoleResponse>, Status> {
@@ -491,7 +491,7 @@ impl Auth for AuthService {
         self.0.counted(rpc!("Auth/UserGrantRole"), call).await
     }
 
-    async fn user_revoke_role(
+    pub(crate) async fn user_revoke_role(
         &self,
         request: Request<pb::AuthUserRevokeRoleRequest>,
     ) -> Result<Response<pb::AuthUserRevokeRoleResponse>, Status> {
@@ -504,7 +504,7 @@ impl Auth for AuthService {
         self.0.counted(rpc!("Auth/UserRevokeRole"), call).await
     }
 
-    async fn role_add(
+    pub(crate) async fn role_add(
         &self,
         request: Request<pb::AuthRoleAddRequest>,
     ) -> Result<Response<pb::AuthRoleAddResponse>, Status> {
@@ -516,14 +516,14 @@ impl Auth for AuthService {
         self.0.counted(rpc!("Auth/RoleAdd"), call).await
     }
 
-    async fn role_get(
+    pub(crate) async fn role_get(
         &self,
         request: Request<pb::AuthRoleGetRequest>,
     ) -> Result<Response<pb::AuthRoleGetResponse>, Status> {
         self.0.counted(rpc!("Auth/RoleGet"), self.get_role(request)).await
     }
 
-    async fn role_list(
+    pub(crate) async fn role_list(
         &self,
         request: Request<pb::AuthRoleListRequest>,
     ) -> Result<Response<pb::AuthRoleListResponse>, Status> {
@@ -535,7 +535,7 @@ impl Auth for AuthService {
         self.0.counted(rpc!("Auth/RoleList"), call).await
     }
 
-    async fn role_delete(
+    pub(crate) async fn role_delete(
         &self,
         request: Request<pb::AuthRoleDeleteRequest>,
     ) -> Result<Response<pb::AuthRoleDeleteResponse>, Status> {
@@ -547,7 +547,7 @@ impl Auth for AuthService {
         self.0.counted(rpc!("Auth/RoleDelete"), call).await
     }
 
-    async fn role_grant_permission(
+    pub(crate) async fn role_grant_permission(
         &self,
         request: Request<pb::AuthRoleGrantPermissionRequest>,
     ) -> Result<Response<pb::AuthRoleGrantPermissionResponse>, Status> {
@@ -556,7 +556,7 @@ impl Auth for AuthService {
             .await
     }
 
-    async fn role_revoke_permission(
+    pub(crate) async fn role_revoke_permission(
         &self,
         request: Request<pb::AuthRoleRevokePermissionRequest>,
     ) -> Result<Response<pb::AuthRoleRevokePermissionResponse>, Status> {

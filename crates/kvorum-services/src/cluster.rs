@@ -12,7 +12,6 @@ use kvorum_mvcc::ClusterState;
 use kvorum_node::AdminRequest;
 use kvorum_proto::Outcome;
 use kvorum_proto::etcdserverpb as pb;
-use kvorum_proto::etcdserverpb::cluster_server::Cluster;
 use kvorum_raft::Configuration;
 use tonic::{Request, Response, Status};
 
@@ -230,9 +229,9 @@ fn addresses(urls: &[String]) -> Result<Vec<String>, Status> {
     Ok(addresses)
 }
 
-#[tonic::async_trait]
-impl Cluster for ClusterService {
-    async fn member_list(
+// The gRPC methods.
+impl ClusterService {
+    pub(crate) async fn member_list(
         &self,
         request: Request<pb::MemberListRequest>,
     ) -> Result<Response<pb::MemberListResponse>, Status> {
@@ -241,14 +240,14 @@ impl Cluster for ClusterService {
             .await
     }
 
-    async fn member_add(
+    pub(crate) async fn member_add(
         &self,
         request: Request<pb::MemberAddRequest>,
     ) -> Result<Response<pb::MemberAddResponse>, Status> {
         self.0.counted(rpc!("Cluster/MemberAdd"), self.add(request)).await
     }
 
-    async fn member_remove(
+    pub(crate) async fn member_remove(
         &self,
         request: Request<pb::MemberRemoveRequest>,
     ) -> Result<Response<pb::MemberRemoveResponse>, Status> {
@@ -259,7 +258,7 @@ impl Cluster for ClusterService {
             .await
     }
 
-    async fn member_update(
+    pub(crate) async fn member_update(
         &self,
         request: Request<pb::MemberUpdateRequest>,
     ) -> Result<Response<pb::MemberUpdateResponse>, Status> {
@@ -268,7 +267,7 @@ impl Cluster for ClusterService {
             .await
     }
 
-    async fn member_promote(
+    pub(crate) async fn member_promote(
         &self,
         request: Request<pb::MemberPromoteRequest>,
     ) -> Result<Response<pb::MemberPromoteResponse>, Status> {

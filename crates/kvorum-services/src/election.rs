@@ -5,7 +5,6 @@
 use bytes::Bytes;
 use kvorum_model::KeyRange;
 use kvorum_proto::etcdserverpb as pb;
-use kvorum_proto::v3electionpb::election_server::Election;
 use kvorum_proto::v3electionpb::{
     CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest,
     ProclaimResponse, ResignRequest, ResignResponse,
@@ -172,11 +171,9 @@ async fn first_put(
     Ok(None)
 }
 
-#[tonic::async_trait]
-impl Election for ElectionService {
-    type ObserveStream = Streamed<ReceiverStream<Result<LeaderResponse, Status>>>;
-
-    async fn campaign(
+// The gRPC methods.
+impl ElectionService {
+    pub(crate) async fn campaign(
         &self,
         request: Request<CampaignRequest>,
     ) -> Result<Response<CampaignResponse>, Status> {
@@ -186,7 +183,7 @@ impl Election for ElectionService {
             .await
     }
 
-    async fn proclaim(
+    pub(crate) async fn proclaim(
         &self,
         request: Request<ProclaimRequest>,
     ) -> Result<Response<ProclaimResponse>, Status> {
@@ -196,17 +193,20 @@ impl Election for ElectionService {
             .await
     }
 
-    async fn leader(&self, request: Request<LeaderRequest>) -> Result<Response<LeaderResponse>, Status> {
+    pub(crate) async fn leader(
+        &self,
+        request: Request<LeaderRequest>,
+    ) -> Result<Response<LeaderResponse>, Status> {
         self.0
             .core
             .counted(rpc!("Election/Leader"), self.handle_leader(request))
             .await
     }
 
-    async fn observe(
+    pub(crate) async fn observe(
         &self,
         request: Request<LeaderRequest>,
-    ) -> Result<Response<Self::ObserveStream>, Status> {
+    ) -> Result<Response<Streamed<ReceiverStream<Result<LeaderResponse, Status>>>>, Status> {
         let caller = Caller::of(&request);
         let prefix = prefix_of(&request.get_ref().name);
         let (answers, receiver) = mpsc::channel(PROCLAMATIONS_WAITING_MAX);
@@ -231,7 +231,10 @@ impl Election for ElectionService {
         self.0.core.streamed(rpc!("Election/Observe"), false, open).await
     }
 
-    async fn resign(&self, request: Request<ResignRequest>) -> Result<Response<ResignResponse>, Status> {
+    pub(crate) async fn resign(
+        &self,
+        request: Request<ResignRequest>,
+    ) -> Result<Response<ResignResponse>, Status> {
         self.0
             .core
             .counted(rpc!("Election/Resign"), self.handle_resign(request))

@@ -8,6 +8,7 @@ use kvorum_model::{self as model, Command, Reply};
 use kvorum_proto::convert::{delete_response, put_response, txn_response};
 use kvorum_proto::etcdserverpb::{self as pb};
 use kvorum_proto::{Outcome, Rejected, refused, status_of};
+use tokio_stream::Stream;
 use tonic::{Request, Response, Status};
 
 use crate::answer_encoding::Segments;
@@ -248,17 +249,16 @@ impl EtcdKv {
         }
     }
 
-    /// Answers `RangeStream` with the stream that `wrap` makes of its messages.
-    pub(crate) async fn range_stream_as<S>(
+    /// Answers `RangeStream` with encoded messages.
+    pub(crate) async fn range_stream(
         &self,
         request: Request<pb::RangeRequest>,
-        wrap: fn(RangeStream) -> S,
-    ) -> Result<Response<Streamed<S>>, Status> {
+    ) -> Result<Response<Streamed<impl Stream<Item = Result<Encoded, Status>> + Unpin + use<>>>, Status> {
         let requires_leader = requires_leader(request.metadata().as_ref());
         let chunks = self
             .0
             .streamed(rpc!("KV/RangeStream"), requires_leader, async {
-                self.stream(request).await.map(wrap)
+                self.stream(request).await.map(range_encoding::of_stream)
             })
             .await?;
         Ok(holding(

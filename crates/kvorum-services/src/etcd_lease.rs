@@ -8,7 +8,7 @@ use futures_util::stream::{FuturesOrdered, StreamExt};
 use kvorum_model::{Command, Error, Reply};
 use kvorum_node::LeaseAsk;
 use kvorum_port::http::Phase;
-use kvorum_proto::etcdserverpb::{self as pb, lease_server::Lease};
+use kvorum_proto::etcdserverpb as pb;
 use rustc_hash::FxHasher;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
@@ -250,11 +250,9 @@ async fn renew(
 
 type KeepAlives = ReceiverStream<Result<pb::LeaseKeepAliveResponse, Status>>;
 
-#[tonic::async_trait]
-impl Lease for EtcdLease {
-    type LeaseKeepAliveStream = Streamed<KeepAlives>;
-
-    async fn lease_grant(
+// The gRPC methods.
+impl EtcdLease {
+    pub(crate) async fn lease_grant(
         &self,
         request: Request<pb::LeaseGrantRequest>,
     ) -> Result<Response<pb::LeaseGrantResponse>, Status> {
@@ -263,7 +261,7 @@ impl Lease for EtcdLease {
             .await
     }
 
-    async fn lease_revoke(
+    pub(crate) async fn lease_revoke(
         &self,
         request: Request<pb::LeaseRevokeRequest>,
     ) -> Result<Response<pb::LeaseRevokeResponse>, Status> {
@@ -272,10 +270,10 @@ impl Lease for EtcdLease {
             .await
     }
 
-    async fn lease_keep_alive(
+    pub(crate) async fn lease_keep_alive(
         &self,
         request: Request<Streaming<pb::LeaseKeepAliveRequest>>,
-    ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
+    ) -> Result<Response<Streamed<KeepAlives>>, Status> {
         let requires_leader = requires_leader(request.metadata().as_ref());
         let open = async {
             let context = Context::of(&request, &self.core.handle)?;
@@ -289,7 +287,7 @@ impl Lease for EtcdLease {
             .await
     }
 
-    async fn lease_time_to_live(
+    pub(crate) async fn lease_time_to_live(
         &self,
         request: Request<pb::LeaseTimeToLiveRequest>,
     ) -> Result<Response<pb::LeaseTimeToLiveResponse>, Status> {
@@ -298,7 +296,7 @@ impl Lease for EtcdLease {
             .await
     }
 
-    async fn lease_leases(
+    pub(crate) async fn lease_leases(
         &self,
         request: Request<pb::LeaseLeasesRequest>,
     ) -> Result<Response<pb::LeaseLeasesResponse>, Status> {

@@ -15,9 +15,9 @@ use futures_util::stream::BoxStream;
 use kvorum_model::KeyRange;
 use kvorum_mvcc::watch::{WatchOutput, WatchRequest};
 use kvorum_port::http::Phase;
+use kvorum_proto::etcdserverpb as pb;
 use kvorum_proto::etcdserverpb::watch_create_request::FilterType;
 use kvorum_proto::etcdserverpb::watch_request::RequestUnion;
-use kvorum_proto::etcdserverpb::{self as pb, watch_server::Watch};
 use kvorum_proto::site_claim::{REPORT_STALLS, STALL};
 use tokio::sync::oneshot;
 use tokio_stream::Stream;
@@ -49,41 +49,12 @@ impl EtcdWatch {
     pub(crate) fn of(core: Core) -> Self {
         EtcdWatch { core }
     }
-}
 
-#[tonic::async_trait]
-impl Watch for EtcdWatch {
-    type WatchStream = Streamed<WatchStream>;
-
-    async fn watch(
-        &self,
-        request: Request<Streaming<pb::WatchRequest>>,
-    ) -> Result<Response<Self::WatchStream>, Status> {
-        self.open(request, |responses| responses).await
-    }
-}
-
-impl EtcdWatch {
     /// Serves the method `Watch`. A large revision is sent while it is read.
-    pub(crate) async fn encoded(
+    pub(crate) async fn watch(
         &self,
         request: Request<Streaming<pb::WatchRequest>>,
     ) -> Result<Response<Streamed<EncodedStream>>, Status> {
-        let encode = |responses: WatchStream| {
-            responses.answers.accept_large();
-            EncodedStream {
-                responses,
-                large: None,
-            }
-        };
-        self.open(request, encode).await
-    }
-
-    async fn open<S>(
-        &self,
-        request: Request<Streaming<pb::WatchRequest>>,
-        wrap: fn(WatchStream) -> S,
-    ) -> Result<Response<Streamed<S>>, Status> {
         let requires_leader = requires_leader(request.metadata().as_ref());
         let budget = self.core.reads.memory().events();
         let reports_stalls = request.metadata().contains_key(REPORT_STALLS);
@@ -94,13 +65,14 @@ impl EtcdWatch {
             self.core.handle.require_changes(requires_leader)?;
             let (requests, answers) = self.core.watch.open_within(budget);
             let (end, ended) = oneshot::channel();
-            let responses = wrap(WatchStream {
+            answers.accept_large();
+            let responses = WatchStream {
                 core: self.core.clone(),
                 answers,
                 ended: Some(ended),
                 waiting: Vec::new().into_iter(),
                 sending: None,
-            });
+            };
             tokio::spawn(listen(
                 self.core.clone(),
                 context,
@@ -109,7 +81,10 @@ impl EtcdWatch {
                 end,
                 reported_stalled,
             ));
-            Ok(responses)
+            Ok(EncodedStream {
+                responses,
+                large: None,
+            })
         };
         let responses = self
             .core
@@ -209,7 +184,7 @@ async fn forward(
 
 /// The responses of one stream.
 #[derive(Debug)]
-pub struct WatchStream {
+struct WatchStream {
     core: Core,
     answers: StreamAnswers,
     /// Receives the error that ends the stream. `None` once the stream has ended.
@@ -217,15 +192,6 @@ pub struct WatchStream {
     waiting: std::vec::IntoIter<WatchOutput>,
     /// The last response, if it is measured. It counts as sent when the connection asks for the next.
     sending: Option<WatchSend>,
-}
-
-impl Stream for WatchStream {
-    type Item = Result<pb::WatchResponse, Status>;
-
-    fn poll_next(mut self: Pin<&mut Self>, context: &mut TaskContext<'_>) -> Poll<Option<Self::Item>> {
-        self.poll_output(context)
-            .map_ok(|output| response(&self.core, output))
-    }
 }
 
 /// The encoded responses of a stream that accepts large revisions.

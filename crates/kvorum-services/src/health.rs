@@ -3,7 +3,6 @@
 
 use kvorum_port::http::Phase;
 use kvorum_proto::grpc_health::v1::health_check_response::ServingStatus;
-use kvorum_proto::grpc_health::v1::health_server::Health;
 use kvorum_proto::grpc_health::v1::{HealthCheckRequest, HealthCheckResponse};
 use kvorum_proto::site_claim::EXPECTATION;
 use tokio_stream::wrappers::ReceiverStream;
@@ -67,11 +66,9 @@ fn answer(status: ServingStatus) -> HealthCheckResponse {
     }
 }
 
-#[tonic::async_trait]
-impl Health for HealthService {
-    type WatchStream = Streamed<ReceiverStream<Result<HealthCheckResponse, Status>>>;
-
-    async fn check(
+// The gRPC methods.
+impl HealthService {
+    pub(crate) async fn check(
         &self,
         request: Request<HealthCheckRequest>,
     ) -> Result<Response<HealthCheckResponse>, Status> {
@@ -88,10 +85,10 @@ impl Health for HealthService {
         self.0.counted(rpc!("Health/Check"), check).await
     }
 
-    async fn watch(
+    pub(crate) async fn watch(
         &self,
         request: Request<HealthCheckRequest>,
-    ) -> Result<Response<Self::WatchStream>, Status> {
+    ) -> Result<Response<Streamed<ReceiverStream<Result<HealthCheckResponse, Status>>>>, Status> {
         let (changes, receiver) = tokio::sync::mpsc::channel(1);
         let core = self.0.clone();
         // The stream must not keep an unknown name, which can be as large as a request.

@@ -5,15 +5,12 @@ use std::sync::Arc;
 use futures_util::stream::{self, BoxStream};
 use kvorum_model::{Command, KeyRange, MemberRecord, Reply};
 use kvorum_node::{AdminRequest, NodeStatus};
-use kvorum_proto::kvorum::v1::kvorum_server::Kvorum;
 use kvorum_proto::kvorum::v1::{self as pb, MemberSelector};
-use kvorum_proto::{EtcdError, Outcome, Reason, current, refused, status_of};
-use tokio_stream::wrappers::ReceiverStream;
+use kvorum_proto::{EtcdError, Outcome, Reason, refused, status_of};
 use tonic::{Code, Request, Response, Status};
 
 use crate::cluster::has_published;
 use crate::etcd_kv::holding;
-use crate::relay::relayed;
 use kvorum_api::admin::operations;
 use kvorum_api::audit::Subject;
 use kvorum_api::context::{Context, requires_leader, session_id};
@@ -56,19 +53,6 @@ impl KvorumService {
                 "kvorum: unexpected kind of reply from the state machine",
             ))),
         }
-    }
-
-    /// Answers `Kvorum.Status` with all fields, which the released trait cannot.
-    pub(crate) async fn current_status(
-        &self,
-        request: Request<pb::StatusRequest>,
-    ) -> Result<Response<current::StatusResponse>, Status> {
-        let call = async {
-            let context = Context::of(&request, &self.0.handle)?;
-            self.0.require_observer(&context).await?;
-            Ok(self.0.reporter.status(&self.0.metrics))
-        };
-        self.0.counted(rpc!("Kvorum/Status"), call).await
     }
 
     /// Resolves `selector` to a member ID. Waits for a read barrier first, because the local member list can be
@@ -362,25 +346,6 @@ impl KvorumService {
         }
     }
 
-    /// Answers `Export` with the stream that `wrap` makes of its messages.
-    pub(crate) async fn export_as<S>(
-        &self,
-        request: Request<pb::ExportRequest>,
-        wrap: fn(ExportStream) -> S,
-    ) -> Result<Response<Streamed<S>>, Status> {
-        let requires_leader = requires_leader(request.metadata().as_ref());
-        let messages = self
-            .0
-            .streamed(rpc!("Kvorum/Export"), requires_leader, async {
-                self.start_export(request).await.map(wrap)
-            })
-            .await?;
-        Ok(holding(
-            messages.into_inner(),
-            Some(Held::within(self.0.reads.memory().responses())),
-        ))
-    }
-
     async fn start_export(&self, request: Request<pb::ExportRequest>) -> Result<ExportStream, Status> {
         let context = Context::of(&request, &self.0.handle)?;
         let request = request.into_inner();
@@ -445,11 +410,9 @@ fn configured_record(initial_member: &InitialMember) -> MemberRecord {
     }
 }
 
-#[tonic::async_trait]
-impl Kvorum for KvorumService {
-    type ExportStream = Streamed<ReceiverStream<Result<pb::ExportResponse, Status>>>;
-
-    async fn register_session(
+// The gRPC methods.
+impl KvorumService {
+    pub(crate) async fn register_session(
         &self,
         request: Request<pb::RegisterSessionRequest>,
     ) -> Result<Response<pb::RegisterSessionResponse>, Status> {
@@ -461,14 +424,19 @@ impl Kvorum for KvorumService {
         self.0.counted(rpc!("Kvorum/RegisterSession"), call).await
     }
 
-    async fn status(
+    pub(crate) async fn status(
         &self,
         request: Request<pb::StatusRequest>,
     ) -> Result<Response<pb::StatusResponse>, Status> {
-        Ok(self.current_status(request).await?.map(Into::into))
+        let call = async {
+            let context = Context::of(&request, &self.0.handle)?;
+            self.0.require_observer(&context).await?;
+            Ok(self.0.reporter.status(&self.0.metrics))
+        };
+        self.0.counted(rpc!("Kvorum/Status"), call).await
     }
 
-    async fn members(
+    pub(crate) async fn members(
         &self,
         request: Request<pb::MembersRequest>,
     ) -> Result<Response<pb::MembersResponse>, Status> {
@@ -493,7 +461,7 @@ impl Kvorum for KvorumService {
         self.0.counted(rpc!("Kvorum/Members"), call).await
     }
 
-    async fn member_add(
+    pub(crate) async fn member_add(
         &self,
         request: Request<pb::MemberAddRequest>,
     ) -> Result<Response<pb::MemberAddResponse>, Status> {
@@ -502,7 +470,7 @@ impl Kvorum for KvorumService {
             .await
     }
 
-    async fn member_add_learner(
+    pub(crate) async fn member_add_learner(
         &self,
         request: Request<pb::MemberAddRequest>,
     ) -> Result<Response<pb::MemberAddResponse>, Status> {
@@ -511,7 +479,7 @@ impl Kvorum for KvorumService {
             .await
     }
 
-    async fn member_promote(
+    pub(crate) async fn member_promote(
         &self,
         request: Request<pb::MemberPromoteRequest>,
     ) -> Result<Response<pb::MemberPromoteResponse>, Status> {
@@ -524,7 +492,7 @@ impl Kvorum for KvorumService {
             .await
     }
 
-    async fn member_remove(
+    pub(crate) async fn member_remove(
         &self,
         request: Request<pb::MemberRemoveRequest>,
     ) -> Result<Response<pb::MemberRemoveResponse>, Status> {
@@ -537,7 +505,7 @@ impl Kvorum for KvorumService {
             .await
     }
 
-    async fn member_replace(
+    pub(crate) async fn member_replace(
         &self,
         request: Request<pb::MemberReplaceRequest>,
     ) -> Result<Response<pb::MemberReplaceResponse>, Status> {
@@ -546,7 +514,7 @@ impl Kvorum for KvorumService {
             .await
     }
 
-    async fn member_update(
+    pub(crate) async fn member_update(
         &self,
         request: Request<pb::MemberUpdateRequest>,
     ) -> Result<Response<pb::MemberUpdateResponse>, Status> {
@@ -559,7 +527,7 @@ impl Kvorum for KvorumService {
             .await
     }
 
-    async fn member_replace_forced(
+    pub(crate) async fn member_replace_forced(
         &self,
         request: Request<pb::MemberReplaceRequest>,
     ) -> Result<Response<pb::MemberReplaceResponse>, Status> {
@@ -568,7 +536,10 @@ impl Kvorum for KvorumService {
             .await
     }
 
-    async fn join(&self, request: Request<pb::JoinRequest>) -> Result<Response<pb::JoinResponse>, Status> {
+    pub(crate) async fn join(
+        &self,
+        request: Request<pb::JoinRequest>,
+    ) -> Result<Response<pb::JoinResponse>, Status> {
         let call = async {
             let context = Context::of(&request, &self.0.handle)?;
             self.require_admin(&context, Subject::Member(0, &request.get_ref().name))
@@ -578,7 +549,7 @@ impl Kvorum for KvorumService {
         self.0.counted(rpc!("Kvorum/Join"), call).await
     }
 
-    async fn join_with_token(
+    pub(crate) async fn join_with_token(
         &self,
         request: Request<pb::JoinRequest>,
     ) -> Result<Response<pb::JoinResponse>, Status> {
@@ -589,7 +560,7 @@ impl Kvorum for KvorumService {
         self.0.counted(rpc!("Kvorum/JoinWithToken"), call).await
     }
 
-    async fn join_token_create(
+    pub(crate) async fn join_token_create(
         &self,
         request: Request<pb::JoinTokenCreateRequest>,
     ) -> Result<Response<pb::JoinTokenCreateResponse>, Status> {
@@ -606,7 +577,7 @@ impl Kvorum for KvorumService {
         self.0.counted(rpc!("Kvorum/JoinTokenCreate"), call).await
     }
 
-    async fn join_token_list(
+    pub(crate) async fn join_token_list(
         &self,
         request: Request<pb::JoinTokenListRequest>,
     ) -> Result<Response<pb::JoinTokenListResponse>, Status> {
@@ -619,7 +590,7 @@ impl Kvorum for KvorumService {
         self.0.counted(rpc!("Kvorum/JoinTokenList"), call).await
     }
 
-    async fn join_token_delete(
+    pub(crate) async fn join_token_delete(
         &self,
         request: Request<pb::JoinTokenDeleteRequest>,
     ) -> Result<Response<pb::JoinTokenDeleteResponse>, Status> {
@@ -632,7 +603,7 @@ impl Kvorum for KvorumService {
         self.0.counted(rpc!("Kvorum/JoinTokenDelete"), call).await
     }
 
-    async fn transfer_leadership(
+    pub(crate) async fn transfer_leadership(
         &self,
         request: Request<pb::TransferLeadershipRequest>,
     ) -> Result<Response<pb::TransferLeadershipResponse>, Status> {
@@ -645,10 +616,18 @@ impl Kvorum for KvorumService {
             .await
     }
 
-    async fn export(
+    pub(crate) async fn export(
         &self,
         request: Request<pb::ExportRequest>,
-    ) -> Result<Response<Self::ExportStream>, Status> {
-        self.export_as(request, relayed).await
+    ) -> Result<Response<Streamed<ExportStream>>, Status> {
+        let requires_leader = requires_leader(request.metadata().as_ref());
+        let messages = self
+            .0
+            .streamed(rpc!("Kvorum/Export"), requires_leader, self.start_export(request))
+            .await?;
+        Ok(holding(
+            messages.into_inner(),
+            Some(Held::within(self.0.reads.memory().responses())),
+        ))
     }
 }

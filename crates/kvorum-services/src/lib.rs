@@ -23,7 +23,6 @@ mod lock;
 mod maintenance;
 mod range_encoding;
 mod range_stream;
-mod relay;
 mod replication;
 mod settings;
 mod site;

@@ -3,7 +3,6 @@
 //! For compatibility, errors have the same texts and gRPC codes as in etcd, which uses `Unknown` for most of them.
 
 use kvorum_proto::etcdserverpb as pb;
-use kvorum_proto::v3lockpb::lock_server::Lock;
 use kvorum_proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 use tonic::{Request, Response, Status};
 
@@ -46,16 +45,19 @@ impl LockService {
     }
 }
 
-#[tonic::async_trait]
-impl Lock for LockService {
-    async fn lock(&self, request: Request<LockRequest>) -> Result<Response<LockResponse>, Status> {
+// The gRPC methods.
+impl LockService {
+    pub(crate) async fn lock(&self, request: Request<LockRequest>) -> Result<Response<LockResponse>, Status> {
         self.0
             .core
             .counted(rpc!("Lock/Lock"), self.acquire(request))
             .await
     }
 
-    async fn unlock(&self, request: Request<UnlockRequest>) -> Result<Response<UnlockResponse>, Status> {
+    pub(crate) async fn unlock(
+        &self,
+        request: Request<UnlockRequest>,
+    ) -> Result<Response<UnlockResponse>, Status> {
         self.0
             .core
             .counted(rpc!("Lock/Unlock"), self.release(request))

@@ -5,7 +5,6 @@ use kvorum_model::Alarm;
 use kvorum_node::{AdminError, AdminRequest};
 use kvorum_proto::SNAPSHOT_LINEARIZABLE;
 use kvorum_proto::etcdserverpb::downgrade_request::DowngradeAction;
-use kvorum_proto::etcdserverpb::maintenance_server::Maintenance;
 use kvorum_proto::etcdserverpb::{self as pb, AlarmType, alarm_request::AlarmAction};
 use tonic::{Request, Response, Status};
 
@@ -237,11 +236,9 @@ fn of_kind(alarm: AlarmType) -> Option<Alarm> {
     }
 }
 
-#[tonic::async_trait]
-impl Maintenance for MaintenanceService {
-    type SnapshotStream = Streamed<SnapshotStream>;
-
-    async fn status(
+// The gRPC methods.
+impl MaintenanceService {
+    pub(crate) async fn status(
         &self,
         request: Request<pb::StatusRequest>,
     ) -> Result<Response<pb::StatusResponse>, Status> {
@@ -257,13 +254,16 @@ impl Maintenance for MaintenanceService {
             .await
     }
 
-    async fn alarm(&self, request: Request<pb::AlarmRequest>) -> Result<Response<pb::AlarmResponse>, Status> {
+    pub(crate) async fn alarm(
+        &self,
+        request: Request<pb::AlarmRequest>,
+    ) -> Result<Response<pb::AlarmResponse>, Status> {
         self.0
             .counted(rpc!("Maintenance/Alarm"), self.answer_alarm(request))
             .await
     }
 
-    async fn move_leader(
+    pub(crate) async fn move_leader(
         &self,
         request: Request<pb::MoveLeaderRequest>,
     ) -> Result<Response<pb::MoveLeaderResponse>, Status> {
@@ -272,7 +272,7 @@ impl Maintenance for MaintenanceService {
             .await
     }
 
-    async fn defragment(
+    pub(crate) async fn defragment(
         &self,
         request: Request<pb::DefragmentRequest>,
     ) -> Result<Response<pb::DefragmentResponse>, Status> {
@@ -286,13 +286,16 @@ impl Maintenance for MaintenanceService {
         self.0.counted(rpc!("Maintenance/Defragment"), defragment).await
     }
 
-    async fn hash(&self, request: Request<pb::HashRequest>) -> Result<Response<pb::HashResponse>, Status> {
+    pub(crate) async fn hash(
+        &self,
+        request: Request<pb::HashRequest>,
+    ) -> Result<Response<pb::HashResponse>, Status> {
         self.0
             .counted(rpc!("Maintenance/Hash"), self.hash_everything(request))
             .await
     }
 
-    async fn hash_kv(
+    pub(crate) async fn hash_kv(
         &self,
         request: Request<pb::HashKvRequest>,
     ) -> Result<Response<pb::HashKvResponse>, Status> {
@@ -301,10 +304,10 @@ impl Maintenance for MaintenanceService {
             .await
     }
 
-    async fn snapshot(
+    pub(crate) async fn snapshot(
         &self,
         request: Request<pb::SnapshotRequest>,
-    ) -> Result<Response<Self::SnapshotStream>, Status> {
+    ) -> Result<Response<Streamed<SnapshotStream>>, Status> {
         let requires_leader = requires_leader(request.metadata().as_ref());
         let patience = Patience::of(&request);
         let open = async {
@@ -325,7 +328,7 @@ impl Maintenance for MaintenanceService {
             .await
     }
 
-    async fn downgrade(
+    pub(crate) async fn downgrade(
         &self,
         request: Request<pb::DowngradeRequest>,
     ) -> Result<Response<pb::DowngradeResponse>, Status> {

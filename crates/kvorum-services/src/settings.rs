@@ -13,7 +13,7 @@ use kvorum_model::limits::KEY_BYTES_CEILING;
 use kvorum_model::{Command, Quotas, Setting};
 use kvorum_mvcc::{FEATURE_LEVEL, Settings};
 use kvorum_node::Upgrade;
-use kvorum_proto::current::{GetSettingsRequest, SetSettingsRequest, SettingsResponse, SharedSettings};
+use kvorum_proto::kvorum::v1::{GetSettingsRequest, SetSettingsRequest, SettingsResponse, SharedSettings};
 use kvorum_proto::{Outcome, refused};
 use tonic::{Request, Status};
 

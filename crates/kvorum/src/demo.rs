@@ -25,7 +25,7 @@ use clap::Args;
 use kvorum_cli::args::Identity;
 use kvorum_cli::failure::{self, Failure};
 use kvorum_cli::help::example;
-use kvorum_client::proto::current::{Role, StatusResponse};
+use kvorum_client::proto::v1::{Role, StatusResponse};
 use kvorum_commands::commands::{cert, status};
 use kvorum_commands::in_background;
 use kvorum_commands::signals::Signals;

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use kvorum_model::{Alarm, LogEntry};
 use kvorum_node::NodeStatus;
-use kvorum_proto::current as pb;
-use kvorum_proto::current::event::Kind;
+use kvorum_proto::kvorum::v1 as pb;
+use kvorum_proto::kvorum::v1::event::Kind;
 use kvorum_raft::{EntryKind, Persist};
 
 use super::durations::Durations;

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use kvorum_node::NodeStatus;
 use kvorum_port::Traffic;
-use kvorum_proto::current as pb;
+use kvorum_proto::kvorum::v1 as pb;
 use kvorum_raft::Persist;
 
 use self::journal::Journal;
@@ -101,7 +101,7 @@ impl Activity {
         pb::TopResponse {
             slow_requests,
             holders: self.ledger.largest(HOLDERS_MAX),
-            ..pb::TopResponse::from(busiest)
+            ..busiest
         }
     }
 

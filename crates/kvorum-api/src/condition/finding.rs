@@ -1,7 +1,7 @@
 //! Fills in the texts of a condition's finding.
 
 use kvorum_node::shell::word;
-use kvorum_proto::current::Finding;
+use kvorum_proto::kvorum::v1::Finding;
 
 use super::{Condition, Present, Scope};
 

@@ -1,6 +1,6 @@
 //! Versions before 0.5.0 report conditions only as lines of text, and recognize them by their words. These words must never change.
 
-use kvorum_proto::current::{BackupStatus, StatusResponse};
+use kvorum_proto::kvorum::v1::{BackupStatus, StatusResponse};
 
 use super::{Condition, Occasion, Present};
 

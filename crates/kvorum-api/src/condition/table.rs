@@ -1,7 +1,7 @@
 //! The table of conditions. A check that gives only one reason gives that of the first row.
 
 use kvorum_model::Alarm;
-use kvorum_proto::current::finding::Severity;
+use kvorum_proto::kvorum::v1::finding::Severity;
 
 use super::Check::{
     Corruption, EtcdStatus, Grpc, Health, LinearizableRead, LocalHealth, LocalRead, Status, Supervisor,

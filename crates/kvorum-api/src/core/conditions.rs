@@ -5,7 +5,7 @@ use std::sync::Arc;
 use kvorum_model::Alarm;
 use kvorum_mvcc::follow::Phase;
 use kvorum_options::Quota;
-use kvorum_proto::current::SiteRole;
+use kvorum_proto::kvorum::v1::SiteRole;
 
 use crate::audit::Audit;
 use crate::condition::{Check, Condition, Occasion, Present, Scope};

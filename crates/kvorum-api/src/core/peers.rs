@@ -1,6 +1,6 @@
 //! What services ask of other members. The runtime has the connections.
 
-use kvorum_proto::current::{
+use kvorum_proto::kvorum::v1::{
     JoinRequest, JoinResponse, PeerChangeRequest, PeerChangeResponse, PeerReportRequest, PeerReportResponse,
     PeerWriteRequest, PeerWriteResponse,
 };

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use kvorum_proto::current as pb;
+use kvorum_proto::kvorum::v1 as pb;
 use kvorum_raft::Role;
 use tonic::Status;
 

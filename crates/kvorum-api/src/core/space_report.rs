@@ -1,6 +1,6 @@
 //! What a member reports about its quotas, and about the prefixes that fill its store.
 
-use kvorum_proto::current as pb;
+use kvorum_proto::kvorum::v1 as pb;
 
 use super::conditions::Conditions;
 use crate::space::advice::{fullness, holding, share_of};

@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use kvorum_proto::current as pb;
+use kvorum_proto::kvorum::v1 as pb;
 
 use crate::mutex::lock;
 

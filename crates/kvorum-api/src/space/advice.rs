@@ -4,7 +4,7 @@ use kvorum_metrics::rounded_size;
 use kvorum_model::Error;
 use kvorum_mvcc::inspect::MainPrefix;
 use kvorum_node::shell::word;
-use kvorum_proto::{Outcome, current as pb};
+use kvorum_proto::{Outcome, kvorum::v1 as pb};
 use tonic::Status;
 
 use super::rule::{Limits, SMALL_VALUE_BYTES};

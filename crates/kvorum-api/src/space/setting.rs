@@ -1,7 +1,7 @@
 //! What a change of the quotas does. The command asks its question by the same rules by which a member checks the request.
 
 use kvorum_model::Quotas;
-use kvorum_proto::current::{QuotaChange, QuotaStatus};
+use kvorum_proto::kvorum::v1::{QuotaChange, QuotaStatus};
 
 use super::Limits;
 

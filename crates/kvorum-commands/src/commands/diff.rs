@@ -69,7 +69,7 @@ async fn execute(args: DiffArgs) -> Result<(), Failure> {
         value_bytes_max: u32::MAX,
         ..Default::default()
     };
-    let mut page = inspect.current_diff(request.clone()).await?;
+    let mut page = inspect.diff(request.clone()).await?;
     let (mut out, mut lists) = (Output::start(), Lists::default());
     if is_json {
         lists.open(
@@ -104,7 +104,7 @@ async fn execute(args: DiffArgs) -> Result<(), Failure> {
         }
         out.flush()?;
         request.start = page.next;
-        page = inspect.current_diff(request.clone()).await?;
+        page = inspect.diff(request.clone()).await?;
     }
     if is_json {
         let tail = json!({"added": added, "deleted": deleted, "changed": changed, "is_restricted": page.is_restricted});

@@ -11,9 +11,9 @@ use kvorum_cli::failure::{Code, Failure, user_message};
 use kvorum_cli::help::example;
 use kvorum_cli::{advice, escape, member_settings};
 use kvorum_client::Error;
-use kvorum_client::proto::current::finding::Severity;
-use kvorum_client::proto::current::member_report::Reach;
-use kvorum_client::proto::current::{Finding, MemberReport};
+use kvorum_client::proto::v1::finding::Severity;
+use kvorum_client::proto::v1::member_report::Reach;
+use kvorum_client::proto::v1::{Finding, MemberReport};
 use serde_json::{Value, json};
 
 use self::listed::Examination;
@@ -329,7 +329,7 @@ fn member_json(report: &MemberReport) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use kvorum_client::proto::current::BackupStatus;
+    use kvorum_client::proto::v1::BackupStatus;
 
     use super::*;
 

@@ -11,8 +11,7 @@ use kvorum_api::space::advice::holding;
 use kvorum_cli::escape::KeySyntax;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
-use kvorum_client::proto::current::{MainPrefix, UsageRequest, UsageResponse};
-use kvorum_client::proto::v1::Size;
+use kvorum_client::proto::v1::{MainPrefix, Size, UsageRequest, UsageResponse};
 use kvorum_client::{Error, Inspect};
 use serde_json::{Value, json};
 
@@ -110,7 +109,7 @@ pub async fn measure(
             limit: limit.max(2),
             with_main_prefixes: descents == 0,
         };
-        let mut usage = inspect.current_usage(request).await?;
+        let mut usage = inspect.usage(request).await?;
         if descents == 0
             && usage
                 .total
@@ -156,9 +155,7 @@ pub async fn open_main_folders(
             limit,
             with_main_prefixes: false,
         };
-        usage
-            .children
-            .extend(inspect.current_usage(request).await?.children);
+        usage.children.extend(inspect.usage(request).await?.children);
     }
     usage.children.sort_by_key(|child| Reverse(bytes_of(child)));
     usage.children.truncate(limit as usize);

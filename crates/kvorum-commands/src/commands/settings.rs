@@ -9,9 +9,10 @@ use kvorum_cli::advice;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
 use kvorum_cli::units::{bare_duration_warning, format_duration, format_size, parse_duration_in, parse_size};
-use kvorum_client::proto::current::{QuotaChange, SetSettingsRequest, SettingsResponse};
 use kvorum_client::proto::v1::moment_request::Moment;
-use kvorum_client::proto::v1::{MomentRequest, SharedSettings, SiteRole};
+use kvorum_client::proto::v1::{
+    MomentRequest, QuotaChange, SetSettingsRequest, SettingsResponse, SharedSettings, SiteRole,
+};
 use kvorum_client::{Client, Code, Error};
 use serde_json::json;
 
@@ -104,10 +105,7 @@ enum OptionalName {
 pub fn run(args: SettingsArgs) -> Result<(), Failure> {
     match args.action {
         None => run_client(args.client.clone(), async {
-            print(
-                &args.client,
-                &args.client.client(TIMEOUT)?.current_settings().await?,
-            )
+            print(&args.client, &args.client.client(TIMEOUT)?.settings().await?)
         }),
         Some(Action::Set(args)) => {
             let request = parse(args.name, &args.value).map_err(Failure::usage)?;
@@ -149,10 +147,7 @@ async fn set(args: ChangeArgs, mut request: SetSettingsRequest) -> Result<(), Fa
         confirm_shorter(&client, current_ms, ms, args.yes).await?;
         request.shortens_history_ms = Some(current_ms);
     }
-    let after = attempt(args.patience, async || {
-        Ok(client.current_set_settings(request).await?)
-    })
-    .await?;
+    let after = attempt(args.patience, async || Ok(client.set_settings(request).await?)).await?;
     if request.quotas.is_some() {
         quotas::check_result(&client, &after).await?;
     }
@@ -212,7 +207,7 @@ async fn attempt<T>(
 
 /// The current settings, unless an upgrade keeps them from becoming those of the request.
 async fn changeable(client: &Client, request: SetSettingsRequest) -> Result<SettingsResponse, Setback> {
-    let response = match client.current_settings().await {
+    let response = match client.settings().await {
         Err(Error::Rejected {
             code: Code::Unimplemented,
             message,

@@ -14,8 +14,7 @@ use kvorum_cli::advice;
 use kvorum_cli::failure::{Code, Failure, user_message};
 use kvorum_cli::help::example;
 use kvorum_cli::units::format_duration;
-use kvorum_client::proto::current::StatusResponse;
-use kvorum_client::proto::v1::{self, Role, Suffrage};
+use kvorum_client::proto::v1::{self, Role, StatusResponse, Suffrage};
 use kvorum_client::words::NOT_CONNECTED;
 use kvorum_client::{Client, Error};
 use kvorum_metrics::rounded_size;
@@ -140,9 +139,9 @@ async fn status_of(
     client: &Client,
     anonymous: Option<Client>,
 ) -> Result<StatusResponse, Error> {
-    match (client.current_status().await, anonymous) {
+    match (client.status().await, anonymous) {
         (Err(Error::Unavailable { message }), Some(anonymous)) if !message.starts_with(NOT_CONNECTED) => {
-            match anonymous.current_status().await {
+            match anonymous.status().await {
                 Err(Error::Rejected {
                     code: kvorum_client::Code::Unauthenticated,
                     ..
@@ -192,7 +191,7 @@ async fn confirm_lag(answers: &mut [Answer], clients: Vec<Client>, commits: &Com
         {
             asked.spawn(async move {
                 tokio::time::sleep(LAG_GRACE).await;
-                (position, client.current_status().await)
+                (position, client.status().await)
             });
         }
     }
@@ -232,7 +231,7 @@ async fn earliest_expiry(answers: &[Answer], clients: &[Client], identity: &Iden
         members.extend(
             clients[*cluster.first()?]
                 .inspect()
-                .current_checkup()
+                .checkup(Default::default())
                 .await
                 .ok()?
                 .members,

@@ -11,8 +11,7 @@ use kvorum_cli::moment::format_time;
 use kvorum_cli::units::{format_duration, parse_duration};
 use kvorum_cli::{advice, escape};
 use kvorum_client::Error;
-use kvorum_client::proto::current::{Holder, TopResponse};
-use kvorum_client::proto::v1::{Load, SlowRequest, SlowWatcher, TopRequest};
+use kvorum_client::proto::v1::{Holder, Load, SlowRequest, SlowWatcher, TopRequest, TopResponse};
 use serde_json::{Value, json};
 
 use crate::inspect::json::with_bytes;
@@ -75,7 +74,7 @@ async fn execute(args: TopArgs) -> Result<(), Failure> {
     }
     let inspect = args.client.client(TIMEOUT)?.inspect();
     let mut out = Output::start();
-    let mut top = inspect.current_top(TopRequest { limit: args.limit }).await?;
+    let mut top = inspect.top(TopRequest { limit: args.limit }).await?;
     loop {
         rank(&mut top, args.by, args.limit as usize);
         if args.client.json() {
@@ -94,7 +93,7 @@ async fn execute(args: TopArgs) -> Result<(), Failure> {
         out.flush()?;
         top = loop {
             tokio::time::sleep(args.interval).await;
-            match inspect.current_top(TopRequest { limit: args.limit }).await {
+            match inspect.top(TopRequest { limit: args.limit }).await {
                 Err(Error::Unavailable { message }) => {
                     eprintln!("cannot refresh, retrying: {}", advice::text(&message))
                 }

@@ -19,8 +19,7 @@ use kvorum_cli::failure::{Code, Failure};
 use kvorum_cli::help::example;
 use kvorum_cli::moment::{self, Moment, Resolver};
 use kvorum_cli::progress::Steps;
-use kvorum_client::proto::current::{Difference, UndoResponse};
-use kvorum_client::proto::v1::{MomentResponse, UndoRequest, VersionsRequest};
+use kvorum_client::proto::v1::{Difference, MomentResponse, UndoRequest, UndoResponse, VersionsRequest};
 use kvorum_client::{Client, Inspect};
 use serde_json::json;
 
@@ -336,8 +335,8 @@ impl Undo<'_> {
 
     async fn page(&mut self, pass: Pass, request: &UndoRequest) -> Result<UndoResponse, Failure> {
         match (&mut self.backed, pass) {
-            (None, Pass::Plan) => Ok(self.inspect.current_plan_undo(request.clone()).await?),
-            (None, Pass::Write) => Ok(self.inspect.current_undo(request.clone()).await?),
+            (None, Pass::Plan) => Ok(self.inspect.plan_undo(request.clone()).await?),
+            (None, Pass::Write) => Ok(self.inspect.undo(request.clone()).await?),
             (Some(backed), Pass::Plan) => backed.plan(request).await,
             (Some(backed), Pass::Write) => backed.undo(request).await,
         }

@@ -1,7 +1,7 @@
 //! The author of a version, as text and as JSON. The output for a version without one has no trace of it.
 
 use kvorum_cli::escape;
-use kvorum_client::proto::current::Version;
+use kvorum_client::proto::v1::Version;
 use serde_json::{Map, Value};
 
 /// `by alice` or `lease expired`.

@@ -5,8 +5,7 @@ use std::io::Write;
 use bytes::Bytes;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::moment::format_time;
-use kvorum_client::proto::current::Version;
-use kvorum_client::proto::v1::{ChangesRequest, VersionsRequest};
+use kvorum_client::proto::v1::{ChangesRequest, Version, VersionsRequest};
 use kvorum_client::{Error, Inspect};
 use kvorum_kubernetes::Object;
 
@@ -42,7 +41,7 @@ impl Versions {
                 limit: PAGE_VERSIONS,
                 value_bytes_max: 0,
             };
-            let page = inspect.current_versions(request).await?;
+            let page = inspect.versions(request).await?;
             // The key would keep the buffer of its response in memory.
             versions.extend(page.versions.into_iter().map(|version| Version {
                 key: Bytes::new(),
@@ -81,7 +80,7 @@ pub async fn print(
         value_bytes_max: if is_json { u32::MAX } else { PREVIEW_BYTES as u32 },
     };
     let is_restricted = loop {
-        let page = inspect.current_changes(request.clone()).await?;
+        let page = inspect.changes(request.clone()).await?;
         // Only Kubernetes' objects are needed in full, so other applications' large values stay on the server.
         let is_cut_object = |change: &Version| !is_whole(change) && Object::may_begin_with(&change.value);
         if request.value_bytes_max < u32::MAX && page.changes.iter().any(is_cut_object) {

@@ -4,7 +4,7 @@ use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
 use kvorum_cli::escape;
-use kvorum_client::proto::current::Version;
+use kvorum_client::proto::v1::Version;
 use similar::algorithms::{Capture, Replace, myers};
 use similar::{DiffOp, DiffTag, group_diff_ops};
 

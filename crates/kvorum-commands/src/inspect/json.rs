@@ -5,7 +5,7 @@ use std::io::Write;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use kvorum_cli::failure::Failure;
-use kvorum_client::proto::current::{Difference, Version};
+use kvorum_client::proto::v1::{Difference, Version};
 use serde_json::{Value, json};
 
 use super::authors::with_author;

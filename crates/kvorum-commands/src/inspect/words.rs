@@ -3,8 +3,7 @@
 use kvorum_cli::escape;
 use kvorum_cli::moment::format_time;
 pub use kvorum_cli::permitted::RESTRICTED;
-use kvorum_client::proto::current::Version;
-use kvorum_client::proto::v1::MomentResponse;
+use kvorum_client::proto::v1::{MomentResponse, Version};
 pub use kvorum_metrics::rounded_size as size;
 
 use super::objects::Stored;

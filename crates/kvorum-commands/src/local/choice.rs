@@ -169,7 +169,7 @@ fn default_address_answers(line: &Line<'_>) -> bool {
     }
     let asked = block_on(async {
         let client = Identity::default().client(vec![DEFAULT_ENDPOINT.to_owned()], PROBE_TIMEOUT)?;
-        client.current_status().await?;
+        client.status().await?;
         Ok(())
     });
     !asked.is_err_and(|failure| failure.to_string().contains(SPEAKS_TLS))

@@ -163,7 +163,7 @@ impl Dialer {
                 lock(&self.members).remove(url);
                 unanswered(url, false, &error)
             })?;
-        let (site, status) = tokio::join!(client.site_status(), client.current_status());
+        let (site, status) = tokio::join!(client.site_status(), client.status());
         Ok(Inspection {
             card,
             site: site.unwrap_or_default(),

@@ -10,9 +10,6 @@ use kvorum_api::core::Core;
 use kvorum_api::grpc::routes::RoutesBuilder;
 use kvorum_api::grpc::service::Service;
 use kvorum_model::Error;
-use kvorum_proto::kv::kv_store_server::KvStore;
-use kvorum_proto::kv_pb::kv_service_server::KvService;
-use kvorum_proto::raft_pb::raft_service_server::RaftService;
 use kvorum_proto::status_of;
 use tonic::Status;
 
@@ -26,18 +23,18 @@ const NOT_UTF8: &str = "the value is not UTF-8; read it through kv.KVStore or et
 pub fn add_services(builder: RoutesBuilder, core: &Core) -> RoutesBuilder {
     let bytes_max = core.wire_bytes_max();
     let store = Service::new("kv.KVStore", RaftKvStore::of(core.clone()))
-        .unary("Put", |store, request| store.put(request))
-        .unary("Get", |store, request| store.get(request))
-        .unary("Delete", |store, request| store.delete(request))
+        .unary("Put", |store, request| Box::pin(store.put(request)))
+        .unary("Get", |store, request| Box::pin(store.get(request)))
+        .unary("Delete", |store, request| Box::pin(store.delete(request)))
         .unary("GetClusterStatus", |store, request| {
-            store.get_cluster_status(request)
+            Box::pin(store.get_cluster_status(request))
         });
     let kv = Service::new("kv_pb.KVService", RaftKv::of(core.clone()))
-        .unary("Get", |kv, request| kv.get(request))
-        .unary("Set", |kv, request| kv.set(request))
-        .unary("Del", |kv, request| kv.del(request));
+        .unary("Get", |kv, request| Box::pin(kv.get(request)))
+        .unary("Set", |kv, request| Box::pin(kv.set(request)))
+        .unary("Del", |kv, request| Box::pin(kv.del(request)));
     let info = Service::new("raft_pb.RaftService", RaftKv::of(core.clone()))
-        .unary("Info", |kv, request| kv.info(request));
+        .unary("Info", |kv, request| Box::pin(kv.info(request)));
     builder
         .service(store.message_bytes_max(bytes_max))
         .service(kv.message_bytes_max(bytes_max))

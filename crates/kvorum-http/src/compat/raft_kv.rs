@@ -13,8 +13,8 @@ use kvorum_api::core::Core;
 use kvorum_api::names::state_name;
 use kvorum_api::rpc;
 use kvorum_model::{Command, DeleteRangeRequest, KeyRange, PutRequest, RangeRequest, Reply};
-use kvorum_proto::kv_pb::{self as pb, kv_service_server::KvService};
-use kvorum_proto::raft_pb::{InfoRequest, InfoResponse, raft_service_server::RaftService};
+use kvorum_proto::kv_pb as pb;
+use kvorum_proto::raft_pb::{InfoRequest, InfoResponse};
 use kvorum_proto::{Outcome, refused, status_of};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -113,9 +113,12 @@ impl RaftKv {
     }
 }
 
-#[tonic::async_trait]
-impl KvService for RaftKv {
-    async fn get(&self, request: Request<pb::GetRequest>) -> Result<Response<pb::GetResponse>, Status> {
+// The gRPC methods.
+impl RaftKv {
+    pub(crate) async fn get(
+        &self,
+        request: Request<pb::GetRequest>,
+    ) -> Result<Response<pb::GetResponse>, Status> {
         let core = &self.0;
         let call = async {
             let context = Context::of(&request, &core.handle)?;
@@ -125,7 +128,10 @@ impl KvService for RaftKv {
         core.counted(rpc!("KVService/Get"), call).await
     }
 
-    async fn set(&self, request: Request<pb::SetRequest>) -> Result<Response<pb::SetResponse>, Status> {
+    pub(crate) async fn set(
+        &self,
+        request: Request<pb::SetRequest>,
+    ) -> Result<Response<pb::SetResponse>, Status> {
         let core = &self.0;
         let call = async {
             let context = Context::of(&request, &core.handle)?;
@@ -136,7 +142,10 @@ impl KvService for RaftKv {
         core.counted(rpc!("KVService/Set"), call).await
     }
 
-    async fn del(&self, request: Request<pb::DelRequest>) -> Result<Response<pb::DelResponse>, Status> {
+    pub(crate) async fn del(
+        &self,
+        request: Request<pb::DelRequest>,
+    ) -> Result<Response<pb::DelResponse>, Status> {
         let core = &self.0;
         let call = async {
             let context = Context::of(&request, &core.handle)?;
@@ -145,11 +154,8 @@ impl KvService for RaftKv {
         };
         core.counted(rpc!("KVService/Del"), call).await
     }
-}
 
-#[tonic::async_trait]
-impl RaftService for RaftKv {
-    async fn info(&self, request: Request<InfoRequest>) -> Result<Response<InfoResponse>, Status> {
+    pub(crate) async fn info(&self, request: Request<InfoRequest>) -> Result<Response<InfoResponse>, Status> {
         let context = Context::of(&request, &self.0.handle);
         self.0
             .counted(rpc!("RaftService/Info"), info_for(&self.0, context))

@@ -19,7 +19,7 @@ use kvorum_api::rpc;
 use kvorum_model::{
     Command, DeleteRangeRequest, Error, ErrorKind, KeyRange, PutRequest, RangeRequest, RequestOp, TxnRequest,
 };
-use kvorum_proto::kv::{self as pb, kv_store_server::KvStore};
+use kvorum_proto::kv as pb;
 use kvorum_proto::{OUTCOME, Outcome, refused, status_of};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -287,9 +287,12 @@ pub(crate) async fn rest_batch(
     ))
 }
 
-#[tonic::async_trait]
-impl KvStore for RaftKvStore {
-    async fn put(&self, request: Request<pb::PutRequest>) -> Result<Response<pb::PutResponse>, Status> {
+// The gRPC methods.
+impl RaftKvStore {
+    pub(crate) async fn put(
+        &self,
+        request: Request<pb::PutRequest>,
+    ) -> Result<Response<pb::PutResponse>, Status> {
         let call = self.0.metrics.begin_call(rpc!("KVStore/Put"));
         let message = request.get_ref();
         let command = Command::Put(PutRequest {
@@ -312,11 +315,14 @@ impl KvStore for RaftKvStore {
         ))
     }
 
-    async fn get(&self, request: Request<pb::GetRequest>) -> Result<Response<pb::GetResponse>, Status> {
+    pub(crate) async fn get(
+        &self,
+        request: Request<pb::GetRequest>,
+    ) -> Result<Response<pb::GetResponse>, Status> {
         self.0.counted(rpc!("KVStore/Get"), self.read(&request)).await
     }
 
-    async fn delete(
+    pub(crate) async fn delete(
         &self,
         request: Request<pb::DeleteRequest>,
     ) -> Result<Response<pb::DeleteResponse>, Status> {
@@ -341,7 +347,7 @@ impl KvStore for RaftKvStore {
         ))
     }
 
-    async fn get_cluster_status(
+    pub(crate) async fn get_cluster_status(
         &self,
         request: Request<pb::ClusterStatusRequest>,
     ) -> Result<Response<pb::ClusterStatusResponse>, Status> {

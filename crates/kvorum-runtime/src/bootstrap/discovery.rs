@@ -14,7 +14,7 @@ use kvorum_node::start::Invitation;
 use kvorum_options::MemberOptions;
 use kvorum_options::formation::Roster;
 use kvorum_options::pace::Pace;
-use kvorum_proto::current::{AdmitRequest, AdmitResponse, SurveyRequest, SurveyResponse};
+use kvorum_proto::kvorum::v1::{AdmitRequest, AdmitResponse, SurveyRequest, SurveyResponse};
 use tonic::{Request, Response, Status};
 
 use super::peer_port::{ANSWER_TIMEOUT, ask_once};

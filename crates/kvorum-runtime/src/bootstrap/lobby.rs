@@ -10,7 +10,7 @@ use kvorum_options::MemberOptions;
 use kvorum_options::etcd::Serves;
 use kvorum_port::http::HttpServer;
 use kvorum_proto::Outcome;
-use kvorum_proto::current::{
+use kvorum_proto::kvorum::v1::{
     AdmitRequest, AdmitResponse, FoundRequest, FoundResponse, ResizeRequest, ResizeResponse, SurveyRequest,
 };
 use tonic::{Request, Response, Status};

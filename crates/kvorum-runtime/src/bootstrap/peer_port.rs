@@ -12,7 +12,7 @@ use kvorum_port::http::{HttpLimits, HttpServer, Phase};
 use kvorum_port::plain;
 use kvorum_port::sockets::Socket;
 use kvorum_proto::Outcome;
-use kvorum_proto::current::{Adoption, Frame, Hello, IntroduceRequest, IntroduceResponse};
+use kvorum_proto::kvorum::v1::{Adoption, Frame, Hello, IntroduceRequest, IntroduceResponse};
 use kvorum_raft::MEMBERS_MAX;
 use tokio::runtime::Handle;
 use tokio::sync::watch;

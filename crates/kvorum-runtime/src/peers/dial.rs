@@ -311,7 +311,7 @@ pub(super) fn client_on(channel: Channel) -> PeerClient<Channel> {
         .max_encoding_message_size(FRAME_BYTES_MAX)
 }
 
-/// Calls a unary method whose messages have grown. The generated clients know only their released form.
+/// Calls a unary method by its path.
 pub(crate) async fn unary<A: Message + Default + 'static>(
     channel: Channel,
     path: &'static str,

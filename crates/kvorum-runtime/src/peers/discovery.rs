@@ -9,7 +9,7 @@ use kvorum_api::admin::joining;
 use kvorum_api::grpc::service::Service;
 use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_node::discovery::{Standing, Wanted};
-use kvorum_proto::current::{AdmitRequest, AdmitResponse, JoinRequest, SurveyRequest, SurveyResponse};
+use kvorum_proto::kvorum::v1::{AdmitRequest, AdmitResponse, JoinRequest, SurveyRequest, SurveyResponse};
 use tonic::{Request, Response, Status};
 
 use self::message::{encode, number};

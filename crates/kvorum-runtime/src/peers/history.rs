@@ -17,7 +17,7 @@ use kvorum_node::NodeStatus;
 use kvorum_node::history::{Difference, History, Membership, Rival, Rivals, Witness};
 use kvorum_node::shell::word;
 use kvorum_options::MemberOptions;
-use kvorum_proto::current::HistoryWitness;
+use kvorum_proto::kvorum::v1::HistoryWitness;
 use kvorum_raft::{Configuration, Index, MEMBERS_MAX, MemberId};
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use kvorum_node::peers::{OTHER_CLUSTER, OTHER_HISTORY};
-use kvorum_proto::current::{DataExtent, SurveyResponse};
+use kvorum_proto::kvorum::v1::{DataExtent, SurveyResponse};
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Code, Status};
 

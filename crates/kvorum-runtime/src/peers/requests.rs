@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use kvorum_api::core::peers::PeerCalls;
-use kvorum_proto::current::{
+use kvorum_proto::kvorum::v1::{
     JoinRequest, JoinResponse, PeerChangeRequest, PeerChangeResponse, PeerReportRequest, PeerReportResponse,
     PeerWriteRequest, PeerWriteResponse,
 };

@@ -19,12 +19,10 @@ use kvorum_node::discovery::Wanted;
 use kvorum_node::peers::announcing;
 use kvorum_node::{Input, LaneMessage, PeerBody, PeerMessage, Refusal};
 use kvorum_port::http::Phase;
-use kvorum_proto::current::PeerReportResponse;
-use kvorum_proto::kvorum::v1::peer_server::Peer;
 use kvorum_proto::kvorum::v1::{
     self as wire, Frame, IntroduceRequest, IntroduceResponse, JoinResponse, PeerChangeRequest,
-    PeerChangeResponse, PeerJoinRequest, PeerReportRequest, PeerWriteRequest, PeerWriteResponse,
-    SnapshotChunk, SnapshotDone,
+    PeerChangeResponse, PeerJoinRequest, PeerReportRequest, PeerReportResponse, PeerWriteRequest,
+    PeerWriteResponse, SnapshotChunk, SnapshotDone,
 };
 use kvorum_raft::MessageBody;
 use tokio::sync::{mpsc, watch};
@@ -48,13 +46,13 @@ const DRAIN_POLL: Duration = Duration::from_millis(10);
 fn methods(service: PeerService) -> Service<PeerService> {
     Service::new("kvorum.v1.Peer", service)
         .message_bytes_max(FRAME_BYTES_MAX)
-        .bidirectional("Votes", |peer, request| peer.votes(request))
-        .bidirectional("Appends", |peer, request| peer.appends(request))
-        .upload("Snapshot", |peer, request| peer.snapshot(request))
-        .unary("Join", |peer, request| peer.join(request))
-        .unary("Introduce", |peer, request| peer.introduce(request))
-        .unary("Change", |peer, request| peer.change(request))
-        .unary("Write", |peer, request| peer.write(request))
+        .bidirectional("Votes", |peer, request| Box::pin(peer.votes(request)))
+        .bidirectional("Appends", |peer, request| Box::pin(peer.appends(request)))
+        .upload("Snapshot", |peer, request| Box::pin(peer.snapshot(request)))
+        .unary("Join", |peer, request| Box::pin(peer.join(request)))
+        .unary("Introduce", |peer, request| Box::pin(peer.introduce(request)))
+        .unary("Change", |peer, request| Box::pin(peer.change(request)))
+        .unary("Write", |peer, request| Box::pin(peer.write(request)))
 }
 
 /// Routes with all services for peers.
@@ -271,11 +269,8 @@ fn is_removal(message: &PeerMessage) -> bool {
 
 pub(crate) type FrameStream = Pin<Box<dyn Stream<Item = Result<Frame, Status>> + Send>>;
 
-#[tonic::async_trait]
-impl Peer for PeerService {
-    type VotesStream = FrameStream;
-    type AppendsStream = FrameStream;
-
+// The gRPC methods.
+impl PeerService {
     async fn votes(&self, request: Request<Streaming<Frame>>) -> Result<Response<FrameStream>, Status> {
         self.serve(request).await
     }
@@ -381,6 +376,7 @@ impl Peer for PeerService {
             adoption: self.adoption,
             caller_has_run: caller.is_some_and(|caller| caller.incarnation != 0),
             caller_is_unknown: caller.is_none() && !cluster.members.is_empty(),
+            ..IntroduceResponse::default()
         }))
     }
 }

@@ -37,7 +37,7 @@ use kvorum_options::MemberOptions;
 use kvorum_options::etcd::Serves;
 use kvorum_options::{Address, AuthOptions, BCRYPT_COST_MIN, CompatOptions};
 use kvorum_port::http::{HttpLimits, HttpServer, Phase, listen};
-use kvorum_proto::current::{
+use kvorum_proto::kvorum::v1::{
     JoinRequest, JoinResponse, PeerChangeRequest, PeerChangeResponse, PeerReportRequest, PeerReportResponse,
     PeerWriteRequest, PeerWriteResponse,
 };

@@ -10,8 +10,8 @@ use kvorum_api::core::member_list::members;
 use kvorum_api::limits::merge_holders;
 use kvorum_api::names::member_name;
 use kvorum_node::{NodeStatus, Upgrade};
-use kvorum_proto::current as pb;
-use kvorum_proto::current::member_report::Reach;
+use kvorum_proto::kvorum::v1 as pb;
+use kvorum_proto::kvorum::v1::member_report::Reach;
 use tonic::{Code, Status};
 
 use super::doctor::Cluster;
@@ -51,7 +51,7 @@ pub(super) async fn top(
         match answer.ok().and_then(|answer| answer.top) {
             Some(mut part) => {
                 holders.append(&mut part.holders);
-                parts.push(part.into());
+                parts.push(part);
             }
             None => missing.push(member.name),
         }
@@ -61,7 +61,7 @@ pub(super) async fn top(
     Ok(pb::TopResponse {
         missing,
         holders: merge_holders(holders, rows),
-        ..pb::TopResponse::from(merge_top(parts, rows))
+        ..merge_top(parts, rows)
     })
 }
 

@@ -9,9 +9,9 @@ use kvorum_api::condition::Condition;
 use kvorum_api::core::report::unequal_members;
 use kvorum_metrics::rounded_size;
 use kvorum_node::shell::word;
-use kvorum_proto::current::finding::Severity::{self, Critical, Warning};
-use kvorum_proto::current::member_report::Reach;
-use kvorum_proto::current::{Finding, MemberReport, Role, SiteStatus, StatusResponse, Suffrage};
+use kvorum_proto::kvorum::v1::finding::Severity::{self, Critical, Warning};
+use kvorum_proto::kvorum::v1::member_report::Reach;
+use kvorum_proto::kvorum::v1::{Finding, MemberReport, Role, SiteStatus, StatusResponse, Suffrage};
 
 const FSYNC_P50_MAX_US: u64 = 50_000;
 const FSYNC_P99_MAX_US: u64 = 1_000_000;
@@ -541,7 +541,7 @@ fn slow_watchers(report: &MemberReport) -> Option<Finding> {
 #[cfg(test)]
 mod tests {
     use kvorum_api::condition::{Occasion, Scope};
-    use kvorum_proto::current::{Certificate, Member};
+    use kvorum_proto::kvorum::v1::{Certificate, Member};
 
     use super::*;
 

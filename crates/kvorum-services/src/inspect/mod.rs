@@ -14,7 +14,7 @@ use kvorum_api::space::advice::share_of;
 use kvorum_api::versions::version_message;
 use kvorum_model::{Access, Error, ROOT_ROLE};
 use kvorum_mvcc::inspect::{Difference, Part, Query, Scope, Size, Span};
-use kvorum_proto::current as pb;
+use kvorum_proto::kvorum::v1 as pb;
 use kvorum_proto::status_of;
 use tonic::Status;
 

@@ -16,8 +16,8 @@ use kvorum_model::{
 use kvorum_mvcc::ReadError;
 use kvorum_mvcc::inspect::{Difference, Part, Scope, Span};
 use kvorum_proto::Outcome;
-use kvorum_proto::current as pb;
-use kvorum_proto::current::undo_step::Verdict;
+use kvorum_proto::kvorum::v1 as pb;
+use kvorum_proto::kvorum::v1::undo_step::Verdict;
 use tonic::Status;
 use tonic::metadata::MetadataMap;
 

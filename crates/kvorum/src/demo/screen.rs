@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use kvorum_cli::output::{self, Stream};
-use kvorum_client::proto::current::StatusResponse;
+use kvorum_client::proto::v1::StatusResponse;
 use kvorum_http::console::demo::State;
 use tokio::time::Instant;
 

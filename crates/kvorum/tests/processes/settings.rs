@@ -146,7 +146,7 @@ async fn highest_limit_of_concurrent_operators_stays() {
             client
                 .set_settings(SetSettingsRequest {
                     settings,
-                    shortens_history_ms: None,
+                    ..Default::default()
                 })
                 .await
         });
@@ -215,7 +215,7 @@ mod upgrade {
         });
         let request = SetSettingsRequest {
             settings,
-            shortens_history_ms: None,
+            ..Default::default()
         };
         member.client().set_settings(request).await.unwrap_err();
         let finish = eventually("the upgrade is finished", PATIENCE, async || {

@@ -8,7 +8,7 @@ use std::io::Write;
 use bytes::Bytes;
 use kvorum_cli::escape;
 use kvorum_cli::failure::Failure;
-use kvorum_client::proto::current::Version;
+use kvorum_client::proto::v1::Version;
 use kvorum_records::folder::{Change, Plan};
 use serde_json::{Value, json};
 

@@ -7,8 +7,8 @@ use std::time::Duration;
 use kvorum_api::activity::{BACKUP_AGE_MAX_MS, now_ms};
 use kvorum_backup::Archive;
 use kvorum_cli::failure::{Failure, user_message};
-use kvorum_client::proto::current::{CheckupResponse, StatusResponse};
 use kvorum_client::proto::etcd::AuthStatusRequest;
+use kvorum_client::proto::v1::{CheckupResponse, StatusResponse};
 use kvorum_client::{Client, Error};
 
 use super::{ago, failure};
@@ -51,7 +51,7 @@ pub(super) fn compare(archive: &Archive, args: &ClientArgs, member_of: Option<u1
             }
         };
         client.accept_status_login();
-        match client.inspect().current_checkup().await {
+        match client.inspect().checkup(Default::default()).await {
             Ok(checkup) => compare_with_checkup(archive, &checkup, member_of),
             Err(error) => compare_without_checkup(archive, &client, &error).await,
         }

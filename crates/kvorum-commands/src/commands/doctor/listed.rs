@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use kvorum_cli::advice;
 use kvorum_cli::failure::{Failure, user_message};
-use kvorum_client::proto::current::finding::Severity;
-use kvorum_client::proto::current::{CheckupResponse, Finding, MemberReport};
-use kvorum_client::proto::v1::Suffrage;
+use kvorum_client::proto::v1::finding::Severity;
+use kvorum_client::proto::v1::{CheckupResponse, Finding, MemberReport, Suffrage};
 use kvorum_client::{Client, Error};
 
 use super::{PROBE_TIMEOUT, is_refused, name, no_answer, view};
@@ -91,7 +90,7 @@ pub(super) async fn examine(args: &ClientArgs) -> Result<Examination, Failure> {
 
 async fn examine_cluster(args: &ClientArgs, client: &Client) -> Result<Examination, Failure> {
     client.accept_status_login();
-    let mut checkup = match client.inspect().current_checkup().await {
+    let mut checkup = match client.inspect().checkup(Default::default()).await {
         Ok(checkup) => view::of_majority(args, client.endpoints(), checkup).await?,
         Err(Error::Unavailable { message }) => {
             let answers = status::ask(client.endpoints(), &args.identity()?, PROBE_TIMEOUT).await?;

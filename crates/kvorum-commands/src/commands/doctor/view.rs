@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use kvorum_api::condition::Condition;
 use kvorum_cli::failure::Failure;
-use kvorum_client::proto::current::member_report::Reach;
-use kvorum_client::proto::current::{CheckupResponse, Finding, MemberReport, StatusResponse, Suffrage};
+use kvorum_client::proto::v1::member_report::Reach;
+use kvorum_client::proto::v1::{CheckupResponse, Finding, MemberReport, StatusResponse, Suffrage};
 
 use crate::commands::status;
 use crate::{ClientArgs, TIMEOUT};
@@ -56,7 +56,7 @@ pub(super) async fn of_majority(
     for other in others {
         let client = identity.client(vec![other.endpoint], args.timeout.unwrap_or(TIMEOUT))?;
         client.accept_status_login();
-        if let Ok(view) = client.inspect().current_checkup().await
+        if let Ok(view) = client.inspect().checkup(Default::default()).await
             && reaches_majority(&view)
         {
             return Ok(with_minority(view, first));
@@ -136,7 +136,7 @@ fn cut_off(name: &str) -> Finding {
 
 #[cfg(test)]
 mod tests {
-    use kvorum_client::proto::current::Member;
+    use kvorum_client::proto::v1::Member;
 
     use super::*;
 

@@ -5,9 +5,9 @@ use kvorum_backup::Archive;
 use kvorum_cli::failure::{Code, Failure};
 use kvorum_cli::scratch::Scratch;
 use kvorum_cli::{escape, progress};
-use kvorum_client::proto::current::Version;
 use kvorum_client::proto::mvcc::event::EventType;
 use kvorum_client::proto::mvcc::{Event, KeyValue};
+use kvorum_client::proto::v1::Version;
 use kvorum_options::backup::BackupMoment;
 use kvorum_runtime::restore::{Backup, ChangeLog, ChangeQuery};
 

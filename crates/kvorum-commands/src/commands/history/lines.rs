@@ -6,9 +6,9 @@ use std::io::Write;
 
 use kvorum_cli::failure::Failure;
 use kvorum_cli::moment::format_time;
-use kvorum_client::proto::current::Version;
 use kvorum_client::proto::mvcc::Event;
 use kvorum_client::proto::mvcc::event::EventType;
+use kvorum_client::proto::v1::Version;
 use kvorum_kubernetes::Object;
 use serde_json::{Map, Value};
 

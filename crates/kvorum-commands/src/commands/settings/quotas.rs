@@ -5,8 +5,8 @@ use kvorum_cli::advice;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::units::format_size;
 use kvorum_client::Client;
-use kvorum_client::proto::current::{QuotaChange, QuotaStatus, SettingsResponse};
 use kvorum_client::proto::etcd::AlarmType;
+use kvorum_client::proto::v1::{QuotaChange, QuotaStatus, SettingsResponse};
 
 use crate::inspect::{guard, words};
 

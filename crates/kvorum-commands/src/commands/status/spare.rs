@@ -1,8 +1,7 @@
 //! `status --can-stop`: whether the other voters keep a quorum while one member restarts.
 
 use kvorum_api::condition::{self, Check, Condition};
-use kvorum_client::proto::current::StatusResponse;
-use kvorum_client::proto::v1::Suffrage;
+use kvorum_client::proto::v1::{StatusResponse, Suffrage};
 
 use super::{Answer, Commits, answered, sites};
 

@@ -13,15 +13,14 @@ use kvorum_backup::Archive;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::progress;
 use kvorum_cli::scratch::Scratch;
-use kvorum_client::proto::current::undo_step::Verdict;
-use kvorum_client::proto::current::{Difference, UndoResponse, UndoStep, Version};
 use kvorum_client::proto::etcd::compare::{CompareTarget, TargetUnion};
 use kvorum_client::proto::etcd::request_op::Request;
 use kvorum_client::proto::etcd::{
     Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
 };
 use kvorum_client::proto::mvcc::KeyValue;
-use kvorum_client::proto::v1::{PermitsRequest, UndoRequest};
+use kvorum_client::proto::v1::undo_step::Verdict;
+use kvorum_client::proto::v1::{Difference, PermitsRequest, UndoRequest, UndoResponse, UndoStep, Version};
 use kvorum_client::{Client, Code, Error};
 use kvorum_model::KeyRange;
 use kvorum_options::backup::BackupMoment;

@@ -5,10 +5,9 @@ use std::io::Write;
 
 use kvorum_cli::failure::Failure;
 use kvorum_client::Client;
-use kvorum_client::proto::current::undo_step::Verdict;
-use kvorum_client::proto::current::{Difference, UndoStep};
 use kvorum_client::proto::etcd::RangeRequest;
-use kvorum_client::proto::v1::UndoRequest;
+use kvorum_client::proto::v1::undo_step::Verdict;
+use kvorum_client::proto::v1::{Difference, UndoRequest, UndoStep};
 use serde_json::{Value, json};
 
 use crate::Output;

@@ -1,6 +1,6 @@
 #![allow(clippy::unwrap_used)]
 
-use kvorum_client::proto::current::Version;
+use kvorum_client::proto::v1::Version;
 use serde_json::json;
 
 use super::*;

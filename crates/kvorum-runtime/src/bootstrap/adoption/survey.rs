@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_node::adoption::{Choice, Evidence, Span};
-use kvorum_proto::current::IntroduceResponse;
+use kvorum_proto::kvorum::v1::IntroduceResponse;
 use prost::Message;
 use tokio::runtime::Handle;
 

@@ -12,7 +12,7 @@ use kvorum_model::Revision;
 use kvorum_mvcc::ReadError;
 use kvorum_mvcc::inspect::{Inspector, Part, Scope};
 use kvorum_options::MemberOptions;
-use kvorum_proto::current::Version;
+use kvorum_proto::kvorum::v1::Version;
 use tempfile::TempDir;
 
 use super::backup::Backup;

@@ -10,7 +10,7 @@ use kvorum_mvcc::inspect::{Inspector, Part, Scope};
 use kvorum_mvcc::{LsmStore, ReadView, StateMachine};
 use kvorum_options::MemberOptions;
 use kvorum_options::backup::BackupMoment;
-use kvorum_proto::current::Version;
+use kvorum_proto::kvorum::v1::Version;
 use tempfile::TempDir;
 
 use super::change_log::unreadable;

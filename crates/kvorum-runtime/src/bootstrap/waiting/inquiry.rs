@@ -10,7 +10,7 @@ use kvorum_node::peers::{Hello, Verdict};
 use kvorum_node::start::{self, Answer, Caller, Invitation, Peer};
 use kvorum_options::MemberOptions;
 use kvorum_proto::REASON;
-use kvorum_proto::current::SurveyRequest;
+use kvorum_proto::kvorum::v1::SurveyRequest;
 use tonic::Status;
 
 use crate::bootstrap::discovery::{history_at, standing_of};

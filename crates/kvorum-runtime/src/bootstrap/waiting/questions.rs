@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use kvorum_node::start::{Answer, Backup, Caller, Calling, OnDisk, Peer, Question, Wish};
 use kvorum_options::MemberOptions;
-use kvorum_proto::current::SurveyRequest;
+use kvorum_proto::kvorum::v1::SurveyRequest;
 
 use super::inquiry::Inquiry;
 use super::owner_request::OwnerRequest;

@@ -1,7 +1,7 @@
 //! Conversion of a [`Standing`] to and from the answer to a survey.
 
 use kvorum_node::discovery::{Content, Holding, Standing};
-use kvorum_proto::current::{self as wire, SurveyResponse};
+use kvorum_proto::kvorum::v1::{self as wire, SurveyResponse};
 use kvorum_raft::LogId;
 use tonic::Response;
 use tonic::metadata::MetadataMap;
@@ -86,9 +86,6 @@ pub(crate) fn decode(mut answer: SurveyResponse, metadata: &MetadataMap) -> Stan
 
 #[cfg(test)]
 mod tests {
-    use kvorum_proto::kvorum::v1;
-    use prost::Message;
-
     use super::*;
 
     #[test]
@@ -103,8 +100,13 @@ mod tests {
         let sent = ["kvorum-content", "kvorum-voters", "kvorum-replaces"]
             .map(|key| headers.get(key).unwrap().to_str().unwrap());
         assert_eq!(sent, ["1,7,8,9", "0,-,2", "5,6"]);
-        let released = v1::SurveyResponse::decode(&answer.encode_to_vec()[..]).unwrap();
-        let of_older = SurveyResponse::decode(&released.encode_to_vec()[..]).unwrap();
+        let of_older = SurveyResponse {
+            content: None,
+            voters: Vec::new(),
+            replaces: Default::default(),
+            has_set_aside: false,
+            ..answer
+        };
         assert_eq!(decode(of_older, &headers), standing);
     }
 }

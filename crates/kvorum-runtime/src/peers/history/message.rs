@@ -2,8 +2,8 @@
 
 use kvorum_mvcc::TermMark;
 use kvorum_node::history::{History, Membership, Witness};
-use kvorum_proto::current::HistoryWitness;
-use kvorum_proto::current::history_witness::Mark;
+use kvorum_proto::kvorum::v1::HistoryWitness;
+use kvorum_proto::kvorum::v1::history_witness::Mark;
 use kvorum_raft::{Configuration, LogId};
 use tonic::Status;
 

@@ -2,8 +2,8 @@
 
 use kvorum_api::activity::BACKUP_AGE_MAX_MS;
 use kvorum_api::condition::Condition;
-use kvorum_proto::current::finding::Severity::{Critical, Warning};
-use kvorum_proto::current::{BackupStatus, Finding, MemberReport};
+use kvorum_proto::kvorum::v1::finding::Severity::{Critical, Warning};
+use kvorum_proto::kvorum::v1::{BackupStatus, Finding, MemberReport};
 
 use super::conditions::has;
 use super::{HOUR_MS, finding, name, span};

@@ -1,7 +1,7 @@
 //! Turns the conditions that members report into findings.
 
 use kvorum_api::condition::{Condition, Scope, in_report};
-use kvorum_proto::current::{Finding, MemberReport};
+use kvorum_proto::kvorum::v1::{Finding, MemberReport};
 
 use super::{Cluster, backup, id, name};
 

@@ -4,8 +4,8 @@ use kvorum_api::condition::Condition;
 use kvorum_api::space::Limits;
 use kvorum_api::space::advice::{cure, fullness, holding, next_command};
 use kvorum_metrics::rounded_size;
-use kvorum_proto::current::finding::Severity::{Critical, Warning};
-use kvorum_proto::current::{Finding, MemberReport, StatusResponse};
+use kvorum_proto::kvorum::v1::finding::Severity::{Critical, Warning};
+use kvorum_proto::kvorum::v1::{Finding, MemberReport, StatusResponse};
 
 use super::conditions::has;
 use super::{finding, name, soon, span};

@@ -134,7 +134,7 @@ async fn stuck_backup_fails_the_verification_with_and_without_a_login() {
         member.command(&[]).as_std(),
     ));
     eventually("doctor finds the backup stale", PATIENCE, async || {
-        let checkup = member.client().inspect().current_checkup().await.ok()?;
+        let checkup = member.client().inspect().checkup(Default::default()).await.ok()?;
         let mut findings = checkup.findings.into_iter();
         findings.find(|finding| finding.code == "backup-stale")
     })

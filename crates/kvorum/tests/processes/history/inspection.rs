@@ -110,7 +110,7 @@ impl Worker {
         .await?;
         let usage = v1::UsageRequest {
             prefix: FOLDER,
-            limit: 0,
+            ..Default::default()
         };
         let keys = |it: &v1::UsageResponse| (it.revision, it.total.as_ref().map(|total| total.keys));
         self.counted(methods::USAGE, usage, keys).await?;

@@ -101,12 +101,7 @@ async fn large_neighbour_of_a_rewriter_is_served_by_all_members_and_after_a_rest
         "the restarted member has measured its store",
         PATIENCE,
         async || {
-            let quotas = cluster.members[1]
-                .client()
-                .current_settings()
-                .await
-                .ok()?
-                .quotas?;
+            let quotas = cluster.members[1].client().settings().await.ok()?.quotas?;
             (quotas.used_bytes >= quotas.soft_quota_bytes).then_some(())
         },
     )

@@ -3,9 +3,8 @@
 use kvorum_cli::escape;
 use kvorum_cli::failure::Failure;
 use kvorum_client::Client;
-use kvorum_client::proto::current::UndoStep;
-use kvorum_client::proto::current::undo_step::Verdict;
-use kvorum_client::proto::v1::UndoRequest;
+use kvorum_client::proto::v1::undo_step::Verdict;
+use kvorum_client::proto::v1::{UndoRequest, UndoStep};
 use kvorum_kubernetes::Opaque;
 
 use super::object::Metadata;

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use kvorum_client::proto::current::Version;
+use kvorum_client::proto::v1::Version;
 
 use super::object::{Metadata, UNINSTALLING};
 

@@ -8,9 +8,8 @@ use kvorum_cli::failure::Failure;
 use kvorum_cli::moment::Moment;
 use kvorum_cli::progress;
 use kvorum_cli::scratch::Scratch;
-use kvorum_client::proto::current::Version;
 use kvorum_client::proto::etcd::RangeRequest;
-use kvorum_client::proto::v1::{ChangesRequest, MomentRequest};
+use kvorum_client::proto::v1::{ChangesRequest, MomentRequest, Version};
 use kvorum_client::{Client, Error, ErrorKind};
 use kvorum_options::backup::BackupMoment;
 use kvorum_runtime::restore::{ChangeLog, ChangeQuery};
@@ -57,7 +56,7 @@ pub async fn read_namespace(
         limit: 1,
         ..ChangesRequest::default()
     };
-    if client.inspect().current_changes(probe).await?.is_restricted {
+    if client.inspect().changes(probe).await?.is_restricted {
         let failure = Failure::error(format!(
             "you may read only some of the keys {}",
             below(&span.prefix)
@@ -114,7 +113,7 @@ impl LifeReader<'_> {
             ..ChangesRequest::default()
         };
         loop {
-            let page = self.client.inspect().current_changes(request.clone()).await?;
+            let page = self.client.inspect().changes(request.clone()).await?;
             let mut versions = Vec::new();
             let mut new_keys = BTreeSet::new();
             for change in page

@@ -1,8 +1,8 @@
 //! Plans for histories like those that Kubernetes writes.
 
 use bytes::Bytes;
-use kvorum_client::proto::current::Version;
 use kvorum_client::proto::mvcc::KeyValue;
+use kvorum_client::proto::v1::Version;
 use serde_json::{Value, json};
 
 use super::keys::Namespace;
