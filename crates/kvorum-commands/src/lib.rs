@@ -31,7 +31,6 @@ pub use diagnosis::CommandFuture;
 pub use kvorum_cli::args::{LONG_TIMEOUT, is_dash};
 pub use kvorum_cli::failure::revision_failure;
 pub use kvorum_cli::new_file;
-pub use kvorum_records::{import, record};
 pub use runner::{block_on, in_background};
 
 use std::ffi::OsString;

@@ -14,8 +14,8 @@ use kvorum_client::proto::mvcc::KeyValue;
 use kvorum_client::{Client, Error, prefix_range};
 
 use crate::inspect::words;
-use crate::record::{Record, revision};
 use crate::{Output, bytes, key, revision_failure};
+use kvorum_records::record::{Record, revision};
 
 /// Number of records per request when a range is printed.
 const PAGE_RECORDS: i64 = 1000;

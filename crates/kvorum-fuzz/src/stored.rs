@@ -320,7 +320,11 @@ fn snapshot_file_examples() -> Vec<Vec<u8>> {
 
 /// The framing of a backup, with the checksums of the input.
 fn snapshot_file(mut input: &[u8]) -> bool {
-    kvorum_runtime::restore::inspect(kvorum_runtime::Source::Stream(&mut input), &mut |_, _, _| {}).is_ok()
+    kvorum_runtime::restore::inspect(
+        kvorum_runtime::restore::Source::Stream(&mut input),
+        &mut |_, _, _| {},
+    )
+    .is_ok()
 }
 
 const BETWEEN_PARTS: &[u8] = b"--part--";

@@ -8,10 +8,10 @@ use clap::{Args, FromArgMatches};
 use kvorum_cli::escape;
 use kvorum_cli::moment::{self, Moment, format_time};
 use kvorum_cli::units::{format_duration, format_size, parse_duration, parse_size};
-use kvorum_commands::record::{ExportLine, parse_line};
 use kvorum_mvcc::SkipEntry;
 use kvorum_options::join_token::JoinToken;
 use kvorum_options::{Address, InitialMember};
+use kvorum_records::record::{ExportLine, parse_line};
 use kvorum_settings::config::{Configuration, Flags, Sources, auth_token};
 use kvorum_settings::etcd::{self, urls, values};
 use kvorum_settings::start::{EnvFile, StoreFlags, Variables};
@@ -106,7 +106,7 @@ pub(crate) const TARGETS: &[Target] = &[
     Target {
         name: "import",
         examples: import_examples,
-        check: kvorum_commands::import::fuzz,
+        check: kvorum_records::import::fuzz,
         rounds: 2000,
     },
     Target {

@@ -30,10 +30,6 @@ mod threads;
 
 pub use bootstrap::adoption::{SwapError, Unswap, choose_founder};
 pub use bootstrap::restore;
-pub use bootstrap::restore::{
-    Fate, Progress, RestoreOptions, RestoreReport, Restored, SnapshotFormat, SnapshotStatus, SnapshotSummary,
-    Source,
-};
 pub use directory::contents::has_data;
 pub use directory::placement::find_data_dir;
 pub use directory::{cluster_in, is_initialized};

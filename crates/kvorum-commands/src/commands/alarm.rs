@@ -6,8 +6,8 @@ use kvorum_client::proto::etcd::AlarmMember;
 use serde_json::json;
 
 use crate::member_text::id;
-use crate::record::revision;
 use crate::{ClientArgs, Output, TIMEOUT, run_client};
+use kvorum_records::record::revision;
 
 /// List and disarm alarms
 #[derive(Args)]

@@ -9,8 +9,8 @@ use kvorum_client::{Code, Error};
 use serde_json::json;
 
 use self::apply::ApplyArgs;
-use crate::record::revision;
 use crate::{ClientArgs, Output, TIMEOUT, run_client};
+use kvorum_records::record::revision;
 
 /// Enable and disable authentication
 #[derive(Args)]

@@ -5,8 +5,8 @@ use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
 use serde_json::json;
 
-use crate::record::revision;
 use crate::{ClientArgs, LONG_TIMEOUT, Output, revision_failure, run_client};
+use kvorum_records::record::revision;
 
 /// Discard the history before a revision
 #[derive(Args)]

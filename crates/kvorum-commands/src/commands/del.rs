@@ -16,8 +16,8 @@ use serde_json::json;
 
 use crate::inspect::guard;
 use crate::range::{RangeArgs, note_folder};
-use crate::record::{records, revision};
 use crate::{ClientArgs, LONG_TIMEOUT, Output, TIMEOUT, bytes, neighbours, run_client};
+use kvorum_records::record::{records, revision};
 
 /// What a user must know before deleting in portions.
 const PORTIONS_WARNING: &str =

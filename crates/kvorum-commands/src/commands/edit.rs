@@ -26,8 +26,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::commands::put::put_if_revision;
 use crate::inspect::guard;
 use crate::range::note_folder;
-use crate::record::revision;
 use crate::{ClientArgs, Output, TIMEOUT, key, run_client};
+use kvorum_records::record::revision;
 
 /// How much of the end of a key is in the name of its file.
 const FILE_NAME_BYTES_MAX: usize = 64;

@@ -11,8 +11,8 @@ use kvorum_client::Client;
 use kvorum_client::proto::mvcc::KeyValue;
 
 use crate::acquire::{Attempt, Goal};
-use crate::record::Record;
 use crate::{ClientArgs, Output, TIMEOUT, bytes, run_client};
+use kvorum_records::record::Record;
 
 /// Take part in a leader election, or observe it
 #[derive(Args)]

@@ -23,8 +23,8 @@ use kvorum_client::proto::etcd::RangeRequest;
 use kvorum_client::{Client, Error, ErrorKind, prefix_range};
 
 use self::variables::{Layer, Mapping, Variables};
-use crate::record;
 use crate::{ClientArgs, TIMEOUT, bytes, run_client};
+use kvorum_records::record;
 
 const AFTER_HELP: &str = "\
 The name of a variable is the key without the prefix, in upper case, with `_` for all but letters and digits: app/db/host \

@@ -14,8 +14,8 @@ use serde_json::json;
 
 use crate::inspect::objects;
 use crate::range::{RangeArgs, count, folder_hint, print_pages};
-use crate::record::{records, revision};
 use crate::{ClientArgs, Format, Output, TIMEOUT, revision_failure, run_client};
+use kvorum_records::record::{records, revision};
 
 /// Read a key or a range
 #[derive(Args)]

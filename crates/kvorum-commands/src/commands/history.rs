@@ -22,8 +22,8 @@ use crate::commands::backup::KeyArgs;
 use crate::inspect::changes::{self, Span, Versions};
 use crate::inspect::command_line::CommandLine;
 use crate::range::{folder_hint, folder_of, prefix_words};
-use crate::record::revision;
 use crate::{ClientArgs, Output, TIMEOUT, bytes, key, run_client};
+use kvorum_records::record::revision;
 
 /// After this time without an answer, the watch is asked for its progress again.
 const PROGRESS_PAUSE: Duration = Duration::from_millis(200);

@@ -9,8 +9,8 @@ use kvorum_cli::units::parse_seconds;
 use kvorum_client::Client;
 use serde_json::json;
 
-use crate::record::{ExportLine, revision};
 use crate::{ClientArgs, Output, TIMEOUT, run_client};
+use kvorum_records::record::{ExportLine, revision};
 
 /// Grant, renew, list and revoke leases
 #[derive(Args)]

@@ -13,8 +13,8 @@ use kvorum_cli::units::{parse_duration, parse_seconds};
 use serde_json::json;
 
 use crate::acquire::{Attempt, Goal};
-use crate::record::{ExportLine, revision};
 use crate::{ClientArgs, Output, TIMEOUT, bytes, run_client};
+use kvorum_records::record::{ExportLine, revision};
 
 /// Hold a lock while a command runs, or until interrupted
 #[derive(Args)]

@@ -15,8 +15,8 @@ use kvorum_client::{Client, Condition, Error, KeyValue, Op, Txn};
 use serde_json::json;
 
 use crate::commands::lease::{hex, parse_id, parse_ttl};
-use crate::record::{Record, revision};
 use crate::{ClientArgs, Output, TIMEOUT, bytes, is_dash, key, run_client};
+use kvorum_records::record::{Record, revision};
 
 /// Maximum size of a value on standard input, in bytes. Servers accept far less by default.
 const STDIN_BYTES_MAX: u64 = 64 << 20;

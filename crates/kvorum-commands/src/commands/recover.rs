@@ -11,8 +11,8 @@ use kvorum_cli::moment::{self, Moment};
 use kvorum_cli::password::{UserArg, parse_user};
 use kvorum_cli::progress;
 use kvorum_client::proto::etcd::AuthUserListRequest;
-use kvorum_runtime::Progress;
 use kvorum_runtime::recover::{self, AccountChoice, Consent, Given, Operator, Request};
+use kvorum_runtime::restore::Progress;
 
 use crate::TIMEOUT;
 use crate::commands::backup::moment_of;

@@ -12,8 +12,8 @@ use kvorum_client::{Client, permission, prefix_range};
 use serde_json::{Value, json};
 
 use super::auth::{done, names};
-use crate::record::{ExportLine, revision};
 use crate::{ClientArgs, Output, TIMEOUT, bytes, key, run_client};
+use kvorum_records::record::{ExportLine, revision};
 
 /// Manage roles and their permissions
 #[derive(Args)]

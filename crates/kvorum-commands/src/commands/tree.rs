@@ -17,8 +17,8 @@ use serde_json::json;
 
 use crate::inspect::folders;
 use crate::range::{ImpliedPrefix, pages};
-use crate::record::ExportLine;
 use crate::{ClientArgs, Output, TIMEOUT, bytes, run_client};
+use kvorum_records::record::ExportLine;
 
 /// Show keys as a tree of paths
 #[derive(Args)]

@@ -26,8 +26,8 @@ use kvorum_client::Op;
 use kvorum_client::proto::etcd::{self, request_op};
 use serde_json::json;
 
-use crate::record::{Answer, revision};
 use crate::{ClientArgs, Output, TIMEOUT, neighbours, run_client};
+use kvorum_records::record::{Answer, revision};
 
 const SYNTAX: &str = r#"Sections, separated by blank lines or headed by their names:
   if:    TARGET(KEY) OP OPERAND      TARGET: value version create mod lease; OP: = != < >

@@ -14,8 +14,8 @@ use serde::Serialize;
 
 use crate::inspect::objects::{self, Stored};
 use crate::range::{RangeArgs, note_folder};
-use crate::record::{ExportLine, Record};
 use crate::{ClientArgs, Output, TIMEOUT, run_client};
+use kvorum_records::record::{ExportLine, Record};
 
 /// Print changes of keys as they happen
 #[derive(Args)]

@@ -12,7 +12,7 @@ use kvorum_client::proto::etcd::{DeleteRangeRequest, RangeRequest};
 use kvorum_client::{Client, Error, ErrorKind};
 
 use crate::inspect::words::count;
-use crate::record::revision;
+use kvorum_records::record::revision;
 
 /// The first portion has this many keys. The number doubles after each success, and is halved after each refusal.
 const FIRST_KEYS: usize = 1024;

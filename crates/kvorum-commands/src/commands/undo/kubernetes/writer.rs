@@ -23,7 +23,7 @@ use super::object;
 use super::order::Wave;
 use super::plan::{Plan, PlannedObject};
 use crate::one_transaction;
-use crate::record::revision;
+use kvorum_records::record::revision;
 
 /// The time that controllers get to see a wave, before the next wave or the final check.
 const WAVE_PAUSE: Duration = Duration::from_secs(2);
