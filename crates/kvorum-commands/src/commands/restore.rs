@@ -13,7 +13,7 @@ use kvorum_cli::progress;
 use kvorum_cli::text::counted;
 use kvorum_etcdctl::restoring::{failure, give_to_owner, print_notes, warn_of_reused_revisions};
 use kvorum_options::{InitialMember, MemberOptions};
-use kvorum_runtime::restore::{Error, Progress, RestoreOptions, Source, restore_from};
+use kvorum_runtime::restore::{Error, Progress, RestoreOptions, RestoreReport, Source, restore_from};
 use serde_json::json;
 
 use crate::commands::backup::{self, KeyArgs, TakeoverArgs, point_json, point_text};
@@ -180,6 +180,7 @@ fn of_one_state(
     print_notes(&report);
     let (keys, revision) = (report.restored.keys, report.restored.revision);
     note_revisions(how, revision);
+    note_access(&report);
     give_to_owner(&options.data_dir)?;
     eprintln!(
         "restored {} at revision {revision}; start the member with `{}`",
@@ -215,6 +216,7 @@ pub(crate) fn of_backup(
     print_notes(&report);
     let (keys, revision) = (report.restored.keys, report.restored.revision);
     note_revisions(how, revision);
+    note_access(&report);
     give_to_owner(&options.data_dir)?;
     let mut out = Output::start();
     if is_json {
@@ -246,6 +248,13 @@ fn note_revisions(how: &RestoreOptions, revision: i64) {
         false => eprintln!(
             "the revision is raised to {revision} and the history is dropped, so that watchers start over"
         ),
+    }
+}
+
+/// A restore contacts no cluster, so only the operator can tell whether authentication was enabled after the source.
+fn note_access(report: &RestoreReport) {
+    if !report.has_auth {
+        eprintln!("authentication is off in the restored cluster, as it was in the source");
     }
 }
 

@@ -465,7 +465,7 @@ fn describe_namesake(name: &str, discovers: bool) -> String {
     let rejoin = if discovers {
         "start its members again: they rejoin by themselves"
     } else {
-        "add its members again with `kvorum member replace NAME`"
+        "add its members again with `kvorum member replace NAME`, or with `kvorum member add` if the other side does not list them"
     };
     format!(
         "{name}: this cluster was bootstrapped twice, as by a first member on an empty, restored or old disk, or it was recovered \

@@ -113,6 +113,8 @@ pub struct RestoreReport {
     pub restored: Restored,
     /// The revision of the source, before any bump.
     pub source_revision: Revision,
+    /// Whether authentication is enabled in the restored state.
+    pub has_auth: bool,
     /// The moment, if the source is a backup.
     pub moment: Option<Point>,
     /// Number of entries at the end of a directory's log that may not have been committed. Their writes are restored, although the

@@ -257,6 +257,7 @@ impl State {
         Ok(RestoreReport {
             restored,
             source_revision: restored.revision - revision_bump,
+            has_auth: machine.reader().view().auth().is_enabled(),
             moment: None,
             in_doubt: self.in_doubt,
             notes,

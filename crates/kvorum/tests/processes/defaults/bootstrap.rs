@@ -71,6 +71,10 @@ async fn restore_goes_on_above_the_old_cluster_and_above_earlier_restores() {
     let directory = old.members[0].data_dir.to_str().unwrap();
     assert!(restore(directory, &second, &[]).await > raised);
     assert_eq!(restore(&file, &kept, &["--keep-revisions"]).await, SAVED_REVISION);
+
+    let open = old.dir.path().join("open");
+    let ran = try_run(&["restore", &file, "--data-dir", open.to_str().unwrap()]).await;
+    assert!(ran.stderr.contains("authentication is off"), "{ran:?}");
 }
 
 #[tokio::test]
