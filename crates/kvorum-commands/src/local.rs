@@ -45,8 +45,10 @@ impl LocalMember {
             Failure::usage(format!(
                 "found no member's settings: {CONFIG_FILE} does not exist"
             ))
-            .advise("run this command on a member's machine, or name the member's file with --config; for a member that has only \
-             flags, `kvorum config FLAGS > FILE` writes such a file")
+            .advise(
+                "run this command on a member's machine, or name the member's file with --config; for a member that has only \
+                 flags, `kvorum config` with those flags prints such a file",
+            )
         })?;
         LocalMember::of(&installation)
     }
