@@ -232,7 +232,7 @@ impl<C> Connection<C> {
                     return Err(broken("the server does not speak HTTP/2"));
                 }
                 if input.len() >= FRAME_HEAD + length {
-                    let settings = input[FRAME_HEAD..FRAME_HEAD + length].chunks_exact(6);
+                    let settings = input[FRAME_HEAD..FRAME_HEAD + length].as_chunks::<6>().0.iter();
                     let table = settings
                         .filter(|setting| setting[..2] == [0, 1])
                         .map(|s| word(&s[2..]))
@@ -603,7 +603,7 @@ impl<C> Connection<C> {
         if flags & ACK != 0 {
             return Ok(());
         }
-        for setting in payload.chunks_exact(6) {
+        for setting in payload.as_chunks::<6>().0 {
             let value = word(&setting[2..]);
             match setting[1] {
                 4 if setting[0] == 0 => {

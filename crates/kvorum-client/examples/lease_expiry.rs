@@ -68,7 +68,7 @@ async fn grant(client: Client, next: Arc<AtomicU64>, leases: u64, ttl_s: i64) {
 }
 
 async fn write(client: Client, writer: usize, done: Latencies) {
-    for n in 0u64.. {
+    for n in 0..=u64::MAX {
         tokio::time::sleep(PAUSE).await;
         let started = Instant::now();
         let key = format!("other/{writer}/{}", n % 1000);

@@ -228,10 +228,7 @@ fn with_plain_label(pem: &[u8], label: &str) -> Vec<u8> {
 /// Converts PEM to ASCII. Some editors and shells save it as UTF-16, or with a byte order mark.
 fn as_ascii(bytes: Vec<u8>) -> Vec<u8> {
     let wide = |rest: &[u8], read: fn([u8; 2]) -> u16| {
-        let units: Vec<u16> = rest
-            .chunks_exact(2)
-            .map(|pair| read([pair[0], pair[1]]))
-            .collect();
+        let units: Vec<u16> = rest.as_chunks().0.iter().map(|&pair| read(pair)).collect();
         String::from_utf16_lossy(&units).into_bytes()
     };
     match &bytes[..] {

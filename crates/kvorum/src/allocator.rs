@@ -1,4 +1,4 @@
-//! The binary's allocator: mimalloc, as `allocator.c` configures it. This module has all of kvorum's unsafe code.
+//! The binary's allocator: mimalloc. This module has all of kvorum's unsafe code.
 //!
 //! mimalloc suits a member because one thread often frees what another one allocated: log entries (replica and log
 //! writer) and memtables (applier and store). See docs/adr/0006.
@@ -7,20 +7,13 @@
 
 use std::alloc::{GlobalAlloc, Layout};
 
+use libmimalloc_sys::{
+    mi_collect, mi_free, mi_malloc, mi_malloc_aligned, mi_realloc_aligned, mi_zalloc, mi_zalloc_aligned,
+};
+
 /// Every block has at least this alignment. mimalloc's functions for a given alignment are slower, and often take a
 /// block of the next larger size.
 const NATURAL_ALIGNMENT: usize = align_of::<usize>();
-
-// SAFETY: these are the declarations in `mimalloc.h`. The safe functions accept any arguments.
-unsafe extern "C" {
-    safe fn mi_malloc(size: usize) -> *mut u8;
-    safe fn mi_malloc_aligned(size: usize, alignment: usize) -> *mut u8;
-    safe fn mi_zalloc(size: usize) -> *mut u8;
-    safe fn mi_zalloc_aligned(size: usize, alignment: usize) -> *mut u8;
-    fn mi_realloc_aligned(block: *mut u8, size: usize, alignment: usize) -> *mut u8;
-    fn mi_free(block: *mut u8);
-    safe fn mi_collect(force: bool);
-}
 
 struct Mimalloc;
 
@@ -30,57 +23,59 @@ static ALLOCATOR: Mimalloc = Mimalloc;
 // SAFETY: mimalloc returns null or a block of the requested size and alignment, and any thread may free that block.
 unsafe impl GlobalAlloc for Mimalloc {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        match layout.align() {
-            ..=NATURAL_ALIGNMENT => mi_malloc(layout.size()),
-            alignment => mi_malloc_aligned(layout.size(), alignment),
+        // SAFETY: these functions accept any arguments.
+        unsafe {
+            match layout.align() {
+                ..=NATURAL_ALIGNMENT => mi_malloc(layout.size()).cast(),
+                alignment => mi_malloc_aligned(layout.size(), alignment).cast(),
+            }
         }
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        match layout.align() {
-            ..=NATURAL_ALIGNMENT => mi_zalloc(layout.size()),
-            alignment => mi_zalloc_aligned(layout.size(), alignment),
+        // SAFETY: these functions accept any arguments.
+        unsafe {
+            match layout.align() {
+                ..=NATURAL_ALIGNMENT => mi_zalloc(layout.size()).cast(),
+                alignment => mi_zalloc_aligned(layout.size(), alignment).cast(),
+            }
         }
     }
 
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         // SAFETY: the caller passes a live block of this allocator.
-        unsafe { mi_realloc_aligned(block, size, layout.align()) }
+        unsafe { mi_realloc_aligned(block.cast(), size, layout.align()).cast() }
     }
 
     unsafe fn dealloc(&self, block: *mut u8, _: Layout) {
         // SAFETY: the caller passes a live block of this allocator.
-        unsafe { mi_free(block) }
+        unsafe { mi_free(block.cast()) }
     }
 }
 
 /// Returns freed memory to the system if its delay has passed.
 pub fn purge_expired() {
-    mi_collect(false);
+    // SAFETY: any thread may call this at any time.
+    unsafe { mi_collect(false) }
 }
 
 /// Returns freed memory to the system at once.
 pub fn purge_all() {
-    mi_collect(true);
+    // SAFETY: any thread may call this at any time.
+    unsafe { mi_collect(true) }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    // SAFETY: this is the declaration in `mimalloc.h`.
-    unsafe extern "C" {
-        safe fn mi_good_size(size: usize) -> usize;
-    }
-
     #[test]
     fn large_blocks_do_not_share_a_page() {
         // In a large page, the block would be rounded up to the size class of 320 KiB.
         let size = 272 * 1024;
-        assert_eq!(
-            mi_good_size(size),
-            size.next_multiple_of(rustix::param::page_size())
-        );
+        // SAFETY: the function accepts any size.
+        let block_size = unsafe { libmimalloc_sys::mi_good_size(size) };
+        assert_eq!(block_size, size.next_multiple_of(rustix::param::page_size()));
     }
 
     #[test]

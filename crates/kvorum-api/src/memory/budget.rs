@@ -205,7 +205,7 @@ impl Reserved {
         let taken = self
             .account
             .used
-            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, fits);
+            .try_update(Ordering::SeqCst, Ordering::SeqCst, fits);
         if taken.is_ok() {
             self.bytes += bytes;
         }

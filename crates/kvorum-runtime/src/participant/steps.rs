@@ -219,7 +219,7 @@ impl Participant {
         if !own.record.has_agreed(recovery.successor) && (objection.is_some() || is_expired) {
             self.end_proposal(recovery.successor, objection)?;
         }
-        Ok(next(own, peers, Some(recovery).filter(|_| !is_expired)))
+        Ok(next(own, peers, (!is_expired).then_some(recovery)))
     }
 
     fn carry_out(&self, own: &Report, step: &Step, claim: &Claim) -> io::Result<()> {

@@ -55,7 +55,7 @@ pub fn parse(text: &str, outside: impl Fn(&str) -> Option<String>) -> Parsed {
             referenced.set(referenced.get() + value.len());
             // Stop expanding once the file's expanded references exceed the size limit. This assignment and all later
             // ones are then reported as malformed.
-            Some(value).filter(|_| referenced.get() <= REFERENCED_BYTES_MAX)
+            (referenced.get() <= REFERENCED_BYTES_MAX).then_some(value)
         };
         let content = line.trim().trim_start_matches('\u{feff}');
         if content.is_empty() || content.starts_with('#') {

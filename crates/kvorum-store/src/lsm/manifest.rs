@@ -160,14 +160,18 @@ impl Manifest {
             }
             _ => return Err(bad("wrong length")),
         };
-        let values = files.chunks_exact(VALUE_FILE_BYTES).map(|entry| Listing {
-            id: u64_at(entry, 0),
-            first: u64_at(entry, 8),
-            values: u64_at(entry, 16),
-            bytes: u64_at(entry, 24),
-            checksum: u128::from_le_bytes(entry[32..].try_into().expect("the rest is sixteen bytes")),
-        });
-        let tables = listed.chunks_exact(TABLE_BYTES).map(|entry| {
+        let values = files
+            .as_chunks::<VALUE_FILE_BYTES>()
+            .0
+            .iter()
+            .map(|entry| Listing {
+                id: u64_at(entry, 0),
+                first: u64_at(entry, 8),
+                values: u64_at(entry, 16),
+                bytes: u64_at(entry, 24),
+                checksum: u128::from_le_bytes(entry[32..].try_into().expect("the rest is sixteen bytes")),
+            });
+        let tables = listed.as_chunks::<TABLE_BYTES>().0.iter().map(|entry| {
             let checksum = u128::from_le_bytes(entry[16..].try_into().expect("the rest is sixteen bytes"));
             (
                 u64_at(entry, 0),

@@ -143,7 +143,7 @@ impl Service {
         let mut ticks = interval(TRAFFIC_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let renewal_steps = (REGISTRATION_TTL_S * 1000 / 3) / TRAFFIC_INTERVAL.as_millis() as u64;
-        for step in 0.. {
+        for step in 0..=u64::MAX {
             ticks.tick().await;
             // Requests fail while the user keeps members down. The service goes on when they are back.
             let _ = match self.lease {

@@ -104,8 +104,7 @@ async fn nothing_is_lost_while_every_member_changes() {
         run(&["member", "replace", &member.name, "--endpoints", &endpoint]).await;
         join(&mut cluster, at).await;
     }
-    for at in 0..MEMBERS {
-        let member = &mut cluster.members[at];
+    for member in &mut cluster.members {
         member.terminate();
         member.end(PATIENCE).await;
         member.peer = format!("127.0.0.1:{}", free_port());
@@ -113,7 +112,7 @@ async fn nothing_is_lost_while_every_member_changes() {
         member.start_as(command);
         let what = format!("{} follows at its new address", member.name);
         eventually(&what, PATIENCE, async || {
-            let status = cluster.members[at].status().await?;
+            let status = member.status().await?;
             (status.leader_id != 0 && status.applied_index >= status.commit_index).then_some(())
         })
         .await;

@@ -80,8 +80,8 @@ async fn restarted_member_answers_nobody_without_credentials() {
     ] {
         run(&[args, &["--endpoints", &all]].concat()).await;
     }
-    for at in 0..3 {
-        ask_as_stranger(&cluster.members[at].client).await;
+    for member in &cluster.members {
+        ask_as_stranger(&member.client).await;
     }
     // One alone, killed and stopped.
     cluster.members[1].kill().await;
@@ -99,8 +99,8 @@ async fn restarted_member_answers_nobody_without_credentials() {
     ask_as_stranger(&cluster.members[2].client).await;
     cluster.members[0].start();
     cluster.members[1].start();
-    for at in 0..3 {
-        ask_as_stranger(&cluster.members[at].client).await;
+    for member in &cluster.members {
+        ask_as_stranger(&member.client).await;
     }
 }
 
@@ -123,7 +123,7 @@ async fn local_reads_never_go_back_over_restarts() {
     let writer = {
         let client = client(&cluster.endpoints(0));
         tokio::spawn(async move {
-            for n in 0.. {
+            for n in 0..=u64::MAX {
                 client.put(format!("k/more/{n}"), "v").await.unwrap();
             }
         })
@@ -217,7 +217,7 @@ async fn lone_survivor_says_why_it_refuses_and_what_to_do() {
     let writer = {
         let client = cluster.members[survivor].client();
         tokio::spawn(async move {
-            for n in 0.. {
+            for n in 0..=u64::MAX {
                 let _ = client.put(format!("k{n}"), "v").await;
             }
         })

@@ -30,7 +30,7 @@ pub(super) fn check_primary(survey: &Survey) -> Result<(), String> {
 /// The role of this cluster, and the other sites that must be asked.
 pub(in crate::recover) fn known(survey: &Survey, source: &SourceState) -> SiteReport {
     // A working cluster knows its present role. Otherwise the source may be the newer witness.
-    let of_source = Some(&source.sites).filter(|_| !survey.has_leader());
+    let of_source = (!survey.has_leader()).then_some(&source.sites);
     let mut known = SiteReport::default();
     for sites in of_source.into_iter().chain(running_sites(survey)) {
         known.takes_no_writes |= sites.takes_no_writes;

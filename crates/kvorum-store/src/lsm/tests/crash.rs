@@ -29,7 +29,7 @@ fn child() {
     std::thread::spawn(move || while shared.collect(Goal::Thorough, &mut Duration::default()).is_ok() {});
     let mut said = 0;
     let mut out = std::io::stdout().lock();
-    for mark in mark(&store) + 1.. {
+    for mark in mark(&store) + 1..=u64::MAX {
         store.write(batch(mark)).unwrap();
         store.maintain().unwrap();
         if mark % 1_000 == 0 {

@@ -138,8 +138,10 @@ impl ValueFile {
             None => self.index(&open.file, page * PAGE_ENTRIES, PAGE_ENTRIES)?,
         };
         let entry = entries
-            .chunks_exact(ENTRY_BYTES)
-            .find(|entry| u64_at(entry, 0) == number);
+            .as_chunks::<ENTRY_BYTES>()
+            .0
+            .iter()
+            .find(|&entry| u64_at(entry, 0) == number);
         let offset = entry.map(|entry| u64_at(entry, 8));
         *lock(&open.page) = Some((page, entries));
         offset.ok_or_else(|| damaged(number))
@@ -193,14 +195,14 @@ impl ValueFile {
         let unreadable = |error| self.fault(&error);
         let file = File::open(&self.path).map_err(unreadable)?;
         let index = self.index(&file, 0, usize::MAX).map_err(unreadable)?;
-        let mut entries = index.chunks_exact(ENTRY_BYTES);
+        let mut entries = index.as_chunks::<ENTRY_BYTES>().0.iter();
         for &Pointer {
             number, record_bytes, ..
         } in live
         {
             goes_on()?;
             let entry = entries
-                .find(|entry| u64_at(entry, 0) == number)
+                .find(|&entry| u64_at(entry, 0) == number)
                 .ok_or_else(|| damaged(number));
             let record = entry
                 .and_then(|entry| self.record(&file, number, u64_at(entry, 8), record_bytes.into(), None));
