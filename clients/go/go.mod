@@ -2,7 +2,7 @@
 // (tools/etcd-ref/newest.mod), which has RangeStream.
 module kvorum.invalid/clients/go
 
-go 1.26.0
+go 1.27.0
 
 require (
 	go.etcd.io/etcd/api/v3 v3.7.5

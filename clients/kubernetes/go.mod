@@ -2,7 +2,7 @@
 // To take another version, change it in the first requirement and in every replacement, and run `go mod tidy`.
 module kvorum.invalid/clients/kubernetes
 
-go 1.26.0
+go 1.27.0
 
 require (
 	k8s.io/component-base v0.37.3

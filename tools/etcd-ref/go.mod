@@ -4,7 +4,7 @@
 // gRPC, zap and what they import have the versions of etcdctl/go.mod and clients/go, so that they are compiled once.
 module kvorum.invalid/tools/etcd-ref
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/spf13/cobra v1.10.2

@@ -2,7 +2,7 @@
 // `go get -modfile=newest.mod go.etcd.io/etcd/server/v3@VERSION ./server`.
 module kvorum.invalid/tools/etcd-ref
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/spf13/cobra v1.10.2

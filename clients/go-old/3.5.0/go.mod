@@ -2,7 +2,7 @@
 // so that they are compiled once.
 module kvorum.invalid/clients/go-old
 
-go 1.26.0
+go 1.27.0
 
 require go.etcd.io/etcd/client/v3 v3.5.0
 

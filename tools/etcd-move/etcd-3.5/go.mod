@@ -1,7 +1,7 @@
 // etcd 3.5's own programs, for `tools/etcd-move/run`. It cannot build tools/etcd-ref/server, which needs the flags of 3.6.
 module kvorum.invalid/tools/etcd-move/etcd-3.5
 
-go 1.26.0
+go 1.27.0
 
 tool (
 	go.etcd.io/etcd/etcdutl/v3

@@ -3,7 +3,7 @@
 // `go get go.etcd.io/etcd/etcdctl/v3@VERSION && go mod tidy`.
 module kvorum.invalid/tools/etcd-ref/etcdctl
 
-go 1.26.0
+go 1.27.0
 
 require go.etcd.io/etcd/etcdctl/v3 v3.7.5
 
