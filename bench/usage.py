@@ -14,7 +14,7 @@ class Usage:
     wake_ups: float
     page_faults: float
 
-    def per(self, count: float) -> "Usage":
+    def per(self, count: float) -> Usage:
         return Usage(self.cpu_us / count, self.wake_ups / count, self.page_faults / count)
 
 

@@ -8,7 +8,7 @@ from hosts import Hosts
 
 
 @contextlib.contextmanager
-def killed(cluster: Hosts, n: int) -> Generator[None, None, None]:
+def killed(cluster: Hosts, n: int) -> Generator[None]:
     cluster.kill(n)
     try:
         yield
@@ -17,7 +17,7 @@ def killed(cluster: Hosts, n: int) -> Generator[None, None, None]:
 
 
 @contextlib.contextmanager
-def frozen(cluster: Hosts, n: int) -> Generator[None, None, None]:
+def frozen(cluster: Hosts, n: int) -> Generator[None]:
     cluster.processes[n].freeze()
     try:
         yield
@@ -26,7 +26,7 @@ def frozen(cluster: Hosts, n: int) -> Generator[None, None, None]:
 
 
 @contextlib.contextmanager
-def partitioned(cluster: Hosts, n: int) -> Generator[None, None, None]:
+def partitioned(cluster: Hosts, n: int) -> Generator[None]:
     cluster.cut_off(n)
     try:
         yield

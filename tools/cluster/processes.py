@@ -76,7 +76,7 @@ class Process(subprocess.Popen[bytes]):
         with log.open("ab") as file:
             super().__init__(command, stdin=subprocess.PIPE, stdout=file, stderr=file, env=environment)
 
-    def again(self) -> "Process":
+    def again(self) -> Process:
         return Process(self._command, self._variables, self._log)
 
     def is_alive(self) -> bool:

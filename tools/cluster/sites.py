@@ -39,7 +39,7 @@ def connect_regions(round_trip_s: float = ROUND_TRIP_S) -> Link:
 class Site(Kvorum):
     """A cluster that starts at once. Its files stay until `delete`, so that a failed test leaves them."""
 
-    def __init__(self, program: str, parent: str, region: str, link: Link, source: "Site | None" = None) -> None:
+    def __init__(self, program: str, parent: str, region: str, link: Link, source: Site | None = None) -> None:
         super().__init__(program, parent)
         self.name = region
         self.source = source

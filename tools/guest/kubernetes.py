@@ -4,7 +4,6 @@ import json
 import shlex
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TypeVar
 
 import artifacts
 import host
@@ -14,8 +13,6 @@ import node_images
 from gateway import Json
 from part import Part
 from waiting import NotYet, Violation, eventually
-
-T = TypeVar("T")
 
 VERSION: str = installer.entry("kubernetes")["version"]
 PACKAGES: list[str] = [*installer.entry("kubernetes")["conda"], *installer.entry("coredns")["conda"]]
@@ -40,7 +37,7 @@ class Pod:
     restarts: int
 
     @staticmethod
-    def parse(item: Json) -> "Pod":
+    def parse(item: Json) -> Pod:
         metadata, status = item["metadata"], item["status"]
         conditions = {condition["type"]: condition["status"] for condition in status.get("conditions", [])}
         return Pod(
@@ -57,7 +54,7 @@ class RequestFailed(NotYet, Violation):
     """A wait retries the request. Anywhere else, the part fails."""
 
 
-def wait(expectation: str, attempt: Callable[[], T]) -> T:
+def wait[T](expectation: str, attempt: Callable[[], T]) -> T:
     """Polls rarely, because each request takes time from the guest's only CPU."""
     return eventually(expectation, attempt, pause_s=3, patience_s=STEP_TIMEOUT_S, pause_s_max=10)
 

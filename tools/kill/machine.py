@@ -87,7 +87,7 @@ class Machine:
         own += [f"--listen-client=127.0.0.1:{self.client_port}", f"--listen-peer={self.peer}"]
         self.settings.write_text(as_toml([*own, *self.mount_flags(log="log-dir", store="store-dir"), *flags]))
 
-    def etcdutl_flags(self, cluster: "list[Machine]") -> list[str]:
+    def etcdutl_flags(self, cluster: list[Machine]) -> list[str]:
         return [
             f"--name={self.name}",
             f"--data-dir={self.data_dir}",
@@ -97,7 +97,7 @@ class Machine:
             *self.mount_flags(log="wal-dir"),
         ]
 
-    def start(self, cluster: "list[Machine]", joins: bool = False) -> None:
+    def start(self, cluster: list[Machine], joins: bool = False) -> None:
         """Starts the member with the subcommand of its layout."""
         if self.layout.creator == "etcd":
             self.start_with_etcd_flags(cluster, f"--initial-cluster-state={'existing' if joins else 'new'}")
@@ -108,14 +108,14 @@ class Machine:
         self.configure(*flags)
         self._launch([str(self.program), "serve", f"--config={self.settings}"], self.variables)
 
-    def start_with_etcd_flags(self, cluster: "list[Machine]", *flags: str) -> None:
+    def start_with_etcd_flags(self, cluster: list[Machine], *flags: str) -> None:
         client = f"http://127.0.0.1:{self.client_port}"
         command = [str(self.program), "etcd", *self.etcdutl_flags(cluster), f"--listen-peer-urls=http://{self.peer}"]
         command += [f"--listen-client-urls={client}", f"--advertise-client-urls={client}", *TIMING, *flags]
         store = {"KVORUM_STORE_DIR": str(self.disks / "store")} if "store" in self.layout.mounts else {}
         self._launch(command, self.variables | store)
 
-    def start_etcd(self, etcd_ref: Path, cluster: "list[Machine]", *flags: str) -> None:
+    def start_etcd(self, etcd_ref: Path, cluster: list[Machine], *flags: str) -> None:
         ports = [f"--client-port={self.client_port}", f"--peer-port={self.peer_port}"]
         self._launch([str(etcd_ref), *self.etcdutl_flags(cluster), *ports, *TIMING, *flags], {})
 
@@ -192,7 +192,7 @@ class Machine:
         """The first answer counts: a member must not serve other data even for a moment."""
         self._compare(self.view(), data)
 
-    def expect_with(self, other: "Machine", data: Data) -> None:
+    def expect_with(self, other: Machine, data: Data) -> None:
         """Like `expect`, for a member that has no quorum without `other`: the wait ends if `other` is killed."""
         self._compare(other.wait(f"{self.name} serves", lambda: gateway.read(self.client_port)), data)
 

@@ -51,7 +51,7 @@ class Disk:
     def store(self) -> Path:
         return (self.home if self.is_store_apart else self.root) / "store"
 
-    def copy(self, home: Path) -> "Disk":
+    def copy(self, home: Path) -> Disk:
         """The copy is sparse, because most of a log is reserved space."""
         home.mkdir()
         parts = [self.home / name for name in ("data", "log", "store") if (self.home / name).exists()]

@@ -6,7 +6,7 @@ import threading
 import traceback
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from waiting import NotYet, eventually
 
@@ -16,7 +16,6 @@ KVORUM = Path(os.environ["KVORUM"])
 PAUSE_S = 0.1
 
 Json = dict[str, Any]
-T = TypeVar("T")
 
 # Exceptions of background threads. They fail the next wait.
 crashes: list[str] = []
@@ -53,7 +52,7 @@ def released_chart(home: Path) -> Path:
     return home / "deploy/helm/kvorum"
 
 
-def until(what: str, condition: Callable[[], T | None], seconds: float = 120) -> T:
+def until[T](what: str, condition: Callable[[], T | None], seconds: float = 120) -> T:
     """Waits for a true result of `condition`, and returns it."""
 
     def true_result() -> T:

@@ -23,7 +23,7 @@ class Refusal:
     message: str
     # `None` if the member keeps running.
     exit_code: int | None
-    way_out: "Callable[[Installation, Host], None]"
+    way_out: Callable[[Installation, Host], None]
 
 
 @dataclass(frozen=True)
