@@ -5,7 +5,7 @@
 # There is no HEALTHCHECK here: which port to ask depends on how the member is started. The compose files ask
 # `kvorum status --only`, the Kubernetes manifests /livez and /readyz.
 
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 WORKDIR /src
 COPY . .
 # The final image has the same C library (Debian 12). Symbol names stay in the binary, for backtraces.

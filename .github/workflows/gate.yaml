@@ -27,40 +27,48 @@ jobs:
     # GitHub allows no more than 360 minutes.
     timeout-minutes: ${{ inputs.release && 360 || 90 }}
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # The tests create namespaces and mount file systems. Without an init, a process that has ended stays a zombie.
       # The store's crash tests keep their files in /dev/shm.
       options: --privileged --init --shm-size=1g
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           # The gate builds the last release.
           fetch-depth: 0
           persist-credentials: false
-      - uses: actions/setup-go@v5
+      - uses: actions/setup-go@v6
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           cache: false
-      - uses: actions/setup-node@v4
+      - uses: actions/setup-node@v6
         with:
-          node-version: 20
-      - uses: mamba-org/setup-micromamba@v2
+          node-version: 26
+      - uses: actions/setup-java@v5
         with:
-          init-shell: none
+          distribution: temurin
+          java-version: 25
+      - uses: ./.github/actions/python
       - name: Install what the image lacks
         run: |
           git config --global --add safe.directory "$PWD"
           rustup component add clippy rustfmt
-          tools/install python-venv python-headers procps
+          tools/install procps
+          curl --fail --silent --show-error --location \
+            "https://archive.apache.org/dist/maven/maven-3/$MAVEN/binaries/apache-maven-$MAVEN-bin.tar.gz" |
+            tar --extract --gzip --directory /opt
+          echo "/opt/apache-maven-$MAVEN/bin" >>"$GITHUB_PATH"
+        env:
+          MAVEN: 3.10.3
       # An older cache helps too, because tools/install replaces only the tools whose entries have changed.
-      - uses: actions/cache@v4
+      - uses: actions/cache@v5
         with:
           path: target/tools
           key: tools-${{ hashFiles('tools/tools.toml', 'tools/lint/package-lock.json', 'clients/node/package-lock.json') }}
           restore-keys: tools-
       # Another attempt of a release skips the steps that have passed.
       - if: inputs.release
-        uses: actions/cache/restore@v4
+        uses: actions/cache/restore@v5
         with:
           path: target/gate/passed
           key: passed-${{ github.run_id }}-${{ github.run_attempt }}
@@ -71,12 +79,12 @@ jobs:
         env:
           REQUIRE_ADVISORIES: "1"
       - if: always() && inputs.release
-        uses: actions/cache/save@v4
+        uses: actions/cache/save@v5
         with:
           path: target/gate/passed
           key: passed-${{ github.run_id }}-${{ github.run_attempt }}
       - if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: logs
           path: |

@@ -42,11 +42,11 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # The checks mount file systems and boot a Debian root. Without an init, a process that has ended stays a zombie.
       options: --privileged --init
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           # The checks build the last release.
           fetch-depth: 0
@@ -56,13 +56,14 @@ jobs:
           git config --global --add safe.directory "$PWD"
           grep --line-regexp --fixed-strings "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
       # The training of the program uses etcd's Go client.
-      - uses: actions/setup-go@v5
+      - uses: actions/setup-go@v6
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           cache: false
+      - uses: ./.github/actions/python
       - run: tools/package/run
       - run: tools/package/check-full
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: packages
           path: target/packages
@@ -76,10 +77,10 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           name: packages
           path: target/packages
@@ -93,7 +94,7 @@ jobs:
     runs-on: ubuntu-24.04
     environment: release
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
       # A rerun builds another binary, because its profile differs. Published files stay, so the images come from those.
@@ -118,12 +119,13 @@ jobs:
     runs-on: ubuntu-24.04
     # crates.io takes five new crates at once, and then one in ten minutes. GitHub allows no longer time.
     timeout-minutes: 360
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     environment: release
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
+      - uses: ./.github/actions/python
       - env:
           CARGO_REGISTRY_TOKEN: ${{ secrets.CARGO_REGISTRY_TOKEN }}
         run: |
