@@ -4,7 +4,7 @@ import sys
 
 import etcd3.etcdrpc
 import pytest
-from hypothesis import settings
+from hypothesis import HealthCheck, settings
 
 # Tests that do not pass, with the reason. They are run, too: one that passes is a failure. Delete its row then.
 LEFT_OUT = {
@@ -12,8 +12,8 @@ LEFT_OUT = {
 }
 
 # Each example of hypothesis starts etcdctl once or twice. The tests load a profile of their own, which takes what it
-# does not set from the one that is loaded here.
-settings.register_profile("bounded", max_examples=20)
+# does not set from the one that is loaded here. The examples of a test share its fixtures.
+settings.register_profile("bounded", max_examples=20, suppress_health_check=[HealthCheck.function_scoped_fixture])
 settings.load_profile("bounded")
 
 # What they replace by a mock is found under this name in their own checkout only.
