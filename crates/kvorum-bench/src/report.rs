@@ -4,7 +4,7 @@ use std::io::Write;
 use std::time::{Duration, Instant};
 
 use kvorum_cli::failure::Failure;
-use kvorum_cli::units::format_duration;
+use kvorum_model::units::format_duration;
 use serde_json::{Value, json};
 
 use super::errors::Errors;

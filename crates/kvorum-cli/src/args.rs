@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use kvorum_client::{Client, Credentials, Error, Options, TlsOptions};
+use kvorum_model::units::{format_duration, parse_bool, parse_duration};
 
 use crate::context;
 use crate::escape::shell_word;
 use crate::failure::Failure;
 use crate::password::{UserArg, parse_user};
-use crate::units::{format_duration, parse_bool, parse_duration};
 
 /// How long a command waits for a response before it prints the reason for the delay.
 const NOTICE_DELAY: Duration = Duration::from_secs(1);

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use kvorum_client::Client;
+use kvorum_model::units::format_duration;
 use tokio::time::{Instant, sleep};
 
 use crate::advice;
-use crate::units::format_duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// An outage is over when nothing has failed for this long. That exceeds the client's pause between two attempts, so a call that

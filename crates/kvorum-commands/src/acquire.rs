@@ -8,10 +8,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use kvorum_cli::escape;
 use kvorum_cli::failure::{Failure, print_error};
-use kvorum_cli::units::format_duration;
 use kvorum_client::proto::etcd::RangeRequest;
 use kvorum_client::proto::etcd::range_request::{SortOrder, SortTarget};
 use kvorum_client::{Client, Error, prefix_range};
+use kvorum_model::units::format_duration;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::TIMEOUT;

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use kvorum_cli::advice;
 use kvorum_cli::failure::Failure;
-use kvorum_cli::units::{format_duration, parse_duration};
 use kvorum_client::Error;
+use kvorum_model::units::{format_duration, parse_duration};
 
 const PAUSE: Duration = Duration::from_millis(250);
 

@@ -6,9 +6,9 @@ use kvorum_api::core::site::site_name;
 use kvorum_cli::advice;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::moment::format_time;
-use kvorum_cli::units::format_duration;
 use kvorum_client::proto::Reason;
 use kvorum_client::proto::v1::{OtherSite, SiteRelation, SiteRole, SiteStatus};
+use kvorum_model::units::format_duration;
 use serde_json::{Value, json};
 
 use crate::inspect::guard;

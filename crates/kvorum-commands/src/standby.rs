@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use kvorum_cli::units::format_duration;
 use kvorum_client::proto::v1::{FollowPhase, FollowResponse};
+use kvorum_model::units::format_duration;
 use serde_json::{Value, json};
 
 /// The state in a few sentences.

@@ -7,7 +7,7 @@ use std::path::Path;
 use clap::{Args, FromArgMatches};
 use kvorum_cli::escape;
 use kvorum_cli::moment::{self, Moment, format_time};
-use kvorum_cli::units::{format_duration, format_size, parse_duration, parse_size};
+use kvorum_model::units::{format_duration, format_size, parse_duration, parse_size};
 use kvorum_mvcc::SkipEntry;
 use kvorum_options::join_token::JoinToken;
 use kvorum_options::{Address, InitialMember};

@@ -1,14 +1,12 @@
-//! Counters and histograms for hot paths, their output in Prometheus' text format, and sizes for people.
+//! Counters and histograms for hot paths, and their output in Prometheus' text format.
 
 mod exposition;
 mod histogram;
-mod size;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 pub use self::exposition::{Exposition, Family};
 pub use self::histogram::{Bounds, Histogram};
-pub use self::size::rounded_size;
 
 /// A counter: a number that only increases.
 #[derive(Debug, Default)]

@@ -1,5 +1,5 @@
 //! The words of kvorum: keys, requests, commands, replies, events, errors and limits, and the versioned
-//! encoding of a log entry.
+//! encoding of a log entry. Members and commands also share the spelling of durations and sizes.
 //!
 //! Nothing here does IO, reads a clock, or knows of consensus. The meaning of requests and answers is that of
 //! etcd's v3 API (`etcdserverpb`, `mvccpb`); what etcd has no words for is documented where it stands.
@@ -12,6 +12,7 @@ mod error;
 pub mod history;
 pub mod limits;
 mod types;
+pub mod units;
 mod validate;
 
 pub use auth::{Access, AuthCommand, Caller, Permission, ROOT_ROLE, ROOT_USER, Secret};

@@ -9,6 +9,7 @@ mod tests;
 mod token;
 mod zone;
 
+use kvorum_model::units::unit_micros;
 use time::format_description::well_known::Rfc3339;
 use time::{OffsetDateTime, PrimitiveDateTime};
 
@@ -143,7 +144,7 @@ fn ago(tokens: &[Token<'_>]) -> Option<u64> {
         let ([Space, Word(unit), tail @ ..] | [Word(unit), tail @ ..]) = tail else {
             return None;
         };
-        total_ms += amount * unit_ms(unit)?;
+        total_ms += amount * (unit_micros(unit)? as f64 / 1000.0);
         rest = match tail {
             [] => return Some(total_ms.round() as u64),
             [Space, Word("and"), Space, next @ ..]
@@ -151,31 +152,5 @@ fn ago(tokens: &[Token<'_>]) -> Option<u64> {
             | [Space, next @ ..]
             | next => next,
         };
-    }
-}
-
-/// Months and years are missing, because their lengths vary.
-fn unit_ms(unit: &str) -> Option<f64> {
-    Some(match unit_symbol(unit) {
-        "us" => 0.001,
-        "ms" => 1.0,
-        "s" => 1000.0,
-        "m" => 60_000.0,
-        "h" => 3_600_000.0,
-        "d" => 86_400_000.0,
-        "w" => 604_800_000.0,
-        _ => return None,
-    })
-}
-
-/// The symbol of a unit of time, such as `d` for `days`. Any other word stays as it is.
-pub fn unit_symbol(word: &str) -> &str {
-    match word {
-        "sec" | "secs" | "second" | "seconds" => "s",
-        "min" | "mins" | "minute" | "minutes" => "m",
-        "hr" | "hrs" | "hour" | "hours" => "h",
-        "day" | "days" => "d",
-        "week" | "weeks" => "w",
-        other => other,
     }
 }

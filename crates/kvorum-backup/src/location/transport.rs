@@ -13,6 +13,7 @@ use bytes::Bytes;
 use futures_util::stream;
 use http::{HeaderMap, StatusCode};
 use http_body_util::BodyExt;
+use kvorum_model::units::parse_duration;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
 };
@@ -252,7 +253,7 @@ impl Transport {
     /// The value of its variable, or the library's default.
     fn duration(&self, key: ClientConfigKey) -> Result<Duration, Failure> {
         let text = self.options.get_config_value(&key).unwrap_or_default();
-        humantime::parse_duration(&text).map_err(|_| {
+        parse_duration(&text).map_err(|_| {
             FailureKind::Permanent.because(format!(
                 "write AWS_{} like 30s",
                 key.as_ref().to_ascii_uppercase()

@@ -13,7 +13,7 @@ use clap::{Args, Subcommand};
 use kvorum_cli::failure::{self, Failure};
 use kvorum_cli::help::example;
 use kvorum_cli::text;
-use kvorum_cli::units::parse_duration;
+use kvorum_model::units::parse_duration;
 use kvorum_tls::Hosts;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,

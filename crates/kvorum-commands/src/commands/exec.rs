@@ -18,9 +18,9 @@ use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
 use kvorum_cli::job::{Program, STOP_TIMEOUT_HELP};
 use kvorum_cli::password;
-use kvorum_cli::units::parse_duration;
 use kvorum_client::proto::etcd::RangeRequest;
 use kvorum_client::{Client, Error, ErrorKind, prefix_range};
+use kvorum_model::units::parse_duration;
 
 use self::variables::{Layer, Mapping, Variables};
 use crate::{ClientArgs, TIMEOUT, bytes, run_client};

@@ -5,8 +5,8 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
-use kvorum_cli::units::parse_seconds;
 use kvorum_client::Client;
+use kvorum_model::units::parse_seconds;
 use serde_json::json;
 
 use crate::{ClientArgs, Output, TIMEOUT, run_client};

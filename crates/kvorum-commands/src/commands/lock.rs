@@ -9,7 +9,7 @@ use kvorum_cli::concurrency::{self, Interruption, Lease, TTL_S_MAX, Timing};
 use kvorum_cli::failure::{Code, Failure};
 use kvorum_cli::help::example;
 use kvorum_cli::job::STOP_TIMEOUT_HELP;
-use kvorum_cli::units::{parse_duration, parse_seconds};
+use kvorum_model::units::{parse_duration, parse_seconds};
 use serde_json::json;
 
 use crate::acquire::{Attempt, Goal};

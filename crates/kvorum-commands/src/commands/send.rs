@@ -7,9 +7,9 @@ use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
-use kvorum_cli::units::format_duration;
 use kvorum_client::proto::v1::Role;
 use kvorum_client::{Client, Error};
+use kvorum_model::units::format_duration;
 use serde_json::json;
 use tokio::task::JoinSet;
 

@@ -8,12 +8,14 @@ use clap::{Args, Subcommand, ValueEnum};
 use kvorum_cli::advice;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
-use kvorum_cli::units::{bare_duration_warning, format_duration, format_size, parse_duration_in, parse_size};
 use kvorum_client::proto::v1::moment_request::Moment;
 use kvorum_client::proto::v1::{
     MomentRequest, QuotaChange, SetSettingsRequest, SettingsResponse, SharedSettings, SiteRole,
 };
 use kvorum_client::{Client, Code, Error};
+use kvorum_model::units::{
+    bare_duration_warning, format_duration, format_size, parse_duration_in, parse_size,
+};
 use serde_json::json;
 
 use crate::inspect::{guard, words};

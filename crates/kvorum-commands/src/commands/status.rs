@@ -13,11 +13,11 @@ use kvorum_api::core::report::unequal_members;
 use kvorum_cli::advice;
 use kvorum_cli::failure::{Code, Failure, user_message};
 use kvorum_cli::help::example;
-use kvorum_cli::units::format_duration;
 use kvorum_client::proto::v1::{self, Role, StatusResponse, Suffrage};
 use kvorum_client::words::NOT_CONNECTED;
 use kvorum_client::{Client, Error};
-use kvorum_metrics::rounded_size;
+use kvorum_model::units::format_duration;
+use kvorum_model::units::rounded_size;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 

@@ -8,10 +8,10 @@ use clap::{Args, ValueEnum};
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
 use kvorum_cli::moment::format_time;
-use kvorum_cli::units::{format_duration, parse_duration};
 use kvorum_cli::{advice, escape};
 use kvorum_client::Error;
 use kvorum_client::proto::v1::{Holder, Load, SlowRequest, SlowWatcher, TopRequest, TopResponse};
+use kvorum_model::units::{format_duration, parse_duration};
 use serde_json::{Value, json};
 
 use crate::inspect::json::with_bytes;

@@ -5,10 +5,10 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
-use kvorum_cli::units::format_duration;
 use kvorum_cli::{advice, member_settings};
 use kvorum_client::proto::v1::UpgradeResponse;
 use kvorum_client::{Client, Code, Error};
+use kvorum_model::units::format_duration;
 use serde_json::json;
 
 use crate::table::aligned;

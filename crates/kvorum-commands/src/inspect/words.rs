@@ -4,7 +4,7 @@ use kvorum_cli::escape;
 use kvorum_cli::moment::format_time;
 pub use kvorum_cli::permitted::RESTRICTED;
 use kvorum_client::proto::v1::{MomentResponse, Version};
-pub use kvorum_metrics::rounded_size as size;
+pub use kvorum_model::units::rounded_size as size;
 
 use super::objects::Stored;
 

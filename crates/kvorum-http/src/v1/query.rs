@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_model::limits::LEASE_TTL_S_MAX;
+use kvorum_model::units::{parse_duration, parse_seconds};
 
 use super::Failure;
 use crate::bodies::percent_decoded;
@@ -78,25 +79,14 @@ impl Query {
     }
 
     pub(super) fn duration(&self, name: &str) -> Result<Option<Duration>, Failure> {
-        self.parsed(name, "a duration such as 500ms, 30s or 5m", parse_duration)
+        let parse = |text: &str| parse_duration(text).ok();
+        self.parsed(name, "a duration such as 500ms, 30s or 5m", parse)
     }
 
     /// The parameter `ttl`, in seconds.
     pub(super) fn ttl_s(&self) -> Result<Option<i64>, Failure> {
-        let parse = |text: &str| {
-            let ttl = parse_duration(text).filter(|ttl| ttl.subsec_nanos() == 0)?;
-            let ttl_s = i64::try_from(ttl.as_secs()).ok()?;
-            (1..=LEASE_TTL_S_MAX).contains(&ttl_s).then_some(ttl_s)
-        };
+        let parse = |text: &str| parse_seconds(text, 1..=LEASE_TTL_S_MAX).ok();
         let expected = format!("a whole number of seconds from 1 to {LEASE_TTL_S_MAX}, such as 30s or 5m");
         self.parsed("ttl", &expected, parse)
-    }
-}
-
-/// A number without a unit means seconds, as on the command line.
-fn parse_duration(text: &str) -> Option<Duration> {
-    match text.parse() {
-        Ok(seconds) => Some(Duration::from_secs(seconds)),
-        Err(_) => humantime::parse_duration(text).ok(),
     }
 }

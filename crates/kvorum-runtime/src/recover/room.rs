@@ -6,7 +6,7 @@ use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use kvorum_metrics::rounded_size;
+use kvorum_model::units::rounded_size;
 use kvorum_options::MemberOptions;
 
 use super::survey::Survey;

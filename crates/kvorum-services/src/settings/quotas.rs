@@ -2,7 +2,7 @@
 
 use kvorum_api::core::Core;
 use kvorum_api::space::{Limits, setting};
-use kvorum_metrics::rounded_size;
+use kvorum_model::units::rounded_size;
 use kvorum_model::{Content, Note, Quotas};
 use kvorum_proto::kvorum::v1::QuotaChange;
 use kvorum_proto::refused;

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use kvorum_cli::units::{format_duration, parse_duration};
+use kvorum_model::units::{format_duration, parse_duration};
 use kvorum_options::{AuthToken, JwtOptions, SignMethod};
 
 const OPTIONS: &str = "write sign-method, priv-key, pub-key or ttl";

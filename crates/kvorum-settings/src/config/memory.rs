@@ -9,7 +9,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use kvorum_cli::units::{format_size, parse_size};
+use kvorum_model::units::{format_size, parse_size};
 use kvorum_options::MEMORY_BUDGET;
 use kvorum_options::MemberOptions;
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use kvorum_cli::moment::{self, Moment};
 use kvorum_cli::password::parse_user;
-use kvorum_cli::units::{
+use kvorum_model::units::{
     bare_duration_warning, format_duration, format_size, parse_bool, parse_duration, parse_duration_in,
     parse_size,
 };

@@ -3,7 +3,7 @@
 //! The first member starts a cluster of one. Each later member joins through the HTTP address of an existing member.
 
 use kvorum_cli::failure::Failure;
-use kvorum_cli::units::parse_bool;
+use kvorum_model::units::parse_bool;
 use kvorum_options::Address;
 use kvorum_options::EVERY_INTERFACE;
 

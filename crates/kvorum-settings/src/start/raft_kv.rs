@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use kvorum_cli::failure::Failure;
-use kvorum_cli::units::format_duration;
+use kvorum_model::units::format_duration;
 use kvorum_options::{Address, InitialMember};
 use kvorum_options::{EVERY_INTERFACE, HEARTBEATS_PER_ELECTION_MIN, LOOPBACK_ORIGINS};
 

@@ -13,8 +13,8 @@ use futures_util::stream::{SelectAll, select_all};
 use kvorum_cli::child;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::job::{self, Supervisor};
-use kvorum_cli::units::format_duration;
 use kvorum_client::{Client, Error, ErrorKind, Updates};
+use kvorum_model::units::format_duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use kvorum_cli::failure::Failure;
-use kvorum_cli::units::{format_duration, parse_duration};
 use kvorum_client::proto::v1;
+use kvorum_model::units::{format_duration, parse_duration};
 use kvorum_options::Address;
 use serde_json::{Value, json};
 

@@ -3,10 +3,10 @@
 use kvorum_api::space::setting::{changed, quotas_in, refuses_at_once};
 use kvorum_cli::advice;
 use kvorum_cli::failure::Failure;
-use kvorum_cli::units::format_size;
 use kvorum_client::Client;
 use kvorum_client::proto::etcd::AlarmType;
 use kvorum_client::proto::v1::{QuotaChange, QuotaStatus, SettingsResponse};
+use kvorum_model::units::format_size;
 
 use crate::inspect::{guard, words};
 

@@ -3,7 +3,7 @@
 use kvorum_api::condition::Condition;
 use kvorum_api::space::Limits;
 use kvorum_api::space::advice::{cure, fullness, holding, next_command};
-use kvorum_metrics::rounded_size;
+use kvorum_model::units::rounded_size;
 use kvorum_proto::kvorum::v1::finding::Severity::{Critical, Warning};
 use kvorum_proto::kvorum::v1::{Finding, MemberReport, StatusResponse};
 

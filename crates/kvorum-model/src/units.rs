@@ -1,4 +1,4 @@
-//! Parsers and formatters for durations, sizes and booleans. Settings and commands share them.
+//! Parsers and formatters for durations, sizes and booleans. Settings, commands and the HTTP API share them.
 //!
 //! `deploy/helm/kvorum/files/setting-forms.yaml` repeats the forms as patterns.
 
@@ -42,6 +42,20 @@ pub fn parse_duration_in(text: &str, unit: &str) -> Result<Duration, String> {
             "`{text}` is not a duration; write a number and a unit (us, ms, s, m, h, d, w), for example 750ms"
         )
     })
+}
+
+/// The microseconds of a unit of time, such as `d` or `days`. Months and years are missing, because their lengths vary.
+pub fn unit_micros(unit: &str) -> Option<u64> {
+    let symbol = match unit {
+        "sec" | "secs" | "second" | "seconds" => "s",
+        "min" | "mins" | "minute" | "minutes" => "m",
+        "hr" | "hrs" | "hour" | "hours" => "h",
+        "day" | "days" => "d",
+        "week" | "weeks" => "w",
+        other => other,
+    };
+    let (_, micros) = DURATION_UNITS.iter().find(|(known, _)| *known == symbol)?;
+    Some(*micros)
 }
 
 /// A warning if `text` has no unit, and its author may have meant another one than `unit`: `h`, `s` or `ms`.
@@ -150,6 +164,16 @@ pub fn format_size(bytes: u64) -> String {
     format!("{}{unit}", bytes / size)
 }
 
+/// Formats a size in the largest binary unit that it reaches: `512B`, `1.5KiB`, `120MiB`.
+pub fn rounded_size(bytes: u64) -> String {
+    let units = [("TiB", 40), ("GiB", 30), ("MiB", 20), ("KiB", 10)];
+    let Some((unit, shift)) = units.into_iter().find(|(_, shift)| bytes >> shift > 0) else {
+        return format!("{bytes}B");
+    };
+    let amount = bytes as f64 / (1u64 << shift) as f64;
+    format!("{amount:.*}{unit}", usize::from(amount < 100.0))
+}
+
 fn is_of_number(c: char) -> bool {
     c.is_ascii_digit() || c == '.'
 }
@@ -165,9 +189,7 @@ fn micros(text: &str) -> Option<u64> {
             .find(|c: char| !c.is_ascii_alphabetic())
             .unwrap_or(tail.len());
         let (unit, tail) = tail.split_at(end);
-        let unit = kvorum_moment::unit_symbol(unit);
-        let factor = DURATION_UNITS.iter().find(|(name, _)| *name == unit)?.1;
-        let part = scale(number, factor).filter(|part| part.is_exact)?;
+        let part = scale(number, unit_micros(unit)?).filter(|part| part.is_exact)?;
         total = total.checked_add(part.whole)?;
         rest = tail.strip_prefix(' ').unwrap_or(tail);
     }
@@ -294,6 +316,16 @@ mod tests {
             let error = parse_size(bad).unwrap_err();
             assert!(error.contains("for example 64MiB"), "{bad}: {error}");
         }
+    }
+
+    #[test]
+    fn sizes_have_a_decimal_below_a_hundred() {
+        assert_eq!(rounded_size(0), "0B");
+        assert_eq!(rounded_size(1023), "1023B");
+        assert_eq!(rounded_size(1536), "1.5KiB");
+        assert_eq!(rounded_size(120 << 20), "120MiB");
+        assert_eq!(rounded_size(2 << 30), "2.0GiB");
+        assert_eq!(rounded_size(u64::MAX), "16777216TiB");
     }
 
     #[test]
