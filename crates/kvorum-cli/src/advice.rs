@@ -5,7 +5,8 @@
 
 use std::sync::OnceLock;
 
-use crate::escape::shell_word;
+use kvorum_model::shell;
+
 use crate::member_settings;
 
 const PROGRAM: &str = "kvorum";
@@ -61,7 +62,7 @@ pub fn command_at(line: &str, endpoints: &[String]) -> String {
             if let Some(at) = words.iter().position(|word| word == "--endpoints") {
                 words.drain(at..at + 2);
             }
-            words.extend(["--endpoints".to_owned(), shell_word(&endpoint_list(endpoints))]);
+            words.extend(["--endpoints".to_owned(), shell::word(&endpoint_list(endpoints))]);
             format!("{line} {}", words.join(" "))
         }
         _ => line.to_owned(),

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use kvorum_client::{Client, Credentials, Error, Options, TlsOptions};
+use kvorum_model::shell;
 use kvorum_model::units::{format_duration, parse_bool, parse_duration};
 
 use crate::context;
-use crate::escape::shell_word;
 use crate::failure::Failure;
 use crate::password::{UserArg, parse_user};
 
@@ -212,7 +212,7 @@ impl ClientArgs {
         let mut words = Vec::new();
         for (flag, given, implied) in options {
             if let Some(given) = given.filter(|given| Some(given) != implied.as_ref() && !is_supplied(flag)) {
-                words.extend([flag.to_owned(), shell_word(&given)]);
+                words.extend([flag.to_owned(), shell::word(&given)]);
             }
         }
         if self.tls.insecure_skip_tls_verify && !is_supplied("--insecure-skip-tls-verify") {

@@ -4,8 +4,7 @@ use std::path::PathBuf;
 use std::sync::OnceLock;
 
 use kvorum_client::words::{NOT_CONNECTED, SPEAKS_TLS};
-
-use crate::escape::shell_word;
+use kvorum_model::shell;
 
 static IN_USE: OnceLock<InUse> = OnceLock::new();
 static UNUSED: OnceLock<String> = OnceLock::new();
@@ -51,7 +50,7 @@ impl InUse {
     /// Completes a line whose `command` reads the same settings. It gets only those words of `connection` that the caller gave.
     pub(crate) fn suggest(&self, line: &str, command: &clap::Command, connection: &[String]) -> String {
         // Without a location, a command also gets the member's key and its credentials for S3.
-        let location = format!(" {}", shell_word(&self.location));
+        let location = format!(" {}", shell::word(&self.location));
         let shorter = line
             .trim_end_matches(" --backup-key-file FILE")
             .strip_suffix(&location);
@@ -63,7 +62,7 @@ impl InUse {
         ];
 
         if let Some(config) = &self.config {
-            words.extend(["--config".to_owned(), shell_word(&config.to_string_lossy())]);
+            words.extend(["--config".to_owned(), shell::word(&config.to_string_lossy())]);
         }
         for option in connection.chunk_by(|_, next| !next.starts_with("--")) {
             let flag = option[0].trim_start_matches('-');

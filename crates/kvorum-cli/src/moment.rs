@@ -6,11 +6,11 @@ use std::sync::Once;
 
 use kvorum_client::proto::v1::{MomentRequest, MomentResponse, moment_request};
 use kvorum_client::{Code, Error, Inspect};
+use kvorum_model::shell;
 use kvorum_moment::{Written, unix_ms};
 use time::format_description::well_known::Rfc3339;
 use time::{OffsetDateTime, PrimitiveDateTime, UtcOffset};
 
-use crate::escape::shell_word;
 use crate::failure::Failure;
 
 /// The forms of a moment, for the help of commands.
@@ -199,9 +199,9 @@ impl Resolver {
                 "LOCATION, but this member writes none (--backup-to)".to_owned()
             }
             Ok(backup) if backup.is_encrypted => {
-                format!("{} --backup-key-file FILE", shell_word(&backup.location))
+                format!("{} --backup-key-file FILE", shell::word(&backup.location))
             }
-            Ok(backup) => shell_word(&backup.location),
+            Ok(backup) => shell::word(&backup.location),
             Err(_) => "LOCATION".to_owned(),
         };
         format!("`kvorum history` and `kvorum undo` read older keys from a backup with --from {from}")

@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
-use kvorum_cli::escape::{self, KeySyntax, shell_word};
+use kvorum_cli::escape::{self, KeySyntax};
 use kvorum_cli::failure::Failure;
 use kvorum_cli::permitted::{RESTRICTED, Range, readable_parts};
 use kvorum_client::proto::etcd;
 use kvorum_client::proto::mvcc::KeyValue;
 use kvorum_client::{Client, Error, prefix_range};
+use kvorum_model::shell;
 
 use crate::inspect::words;
 use crate::{Output, bytes, key, revision_failure};
@@ -149,8 +150,8 @@ pub(crate) fn folder_of(key: &[u8]) -> Option<Vec<u8>> {
 /// `--prefix` with a folder, as words of a shell.
 pub(crate) fn prefix_words(folder: &[u8]) -> String {
     match escape::plain(folder) {
-        Some(plain) => format!("--prefix {}", shell_word(plain)),
-        None => format!("--prefix {} --escaped", shell_word(&escape::escaped(folder))),
+        Some(plain) => format!("--prefix {}", shell::word(plain)),
+        None => format!("--prefix {} --escaped", shell::word(&escape::escaped(folder))),
     }
 }
 

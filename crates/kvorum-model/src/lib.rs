@@ -1,5 +1,5 @@
 //! The words of kvorum: keys, requests, commands, replies, events, errors and limits, and the versioned
-//! encoding of a log entry. Members and commands also share the spelling of durations and sizes.
+//! encoding of a log entry. Members and commands also share the spelling of durations, sizes and words of a shell.
 //!
 //! Nothing here does IO, reads a clock, or knows of consensus. The meaning of requests and answers is that of
 //! etcd's v3 API (`etcdserverpb`, `mvccpb`); what etcd has no words for is documented where it stands.
@@ -11,6 +11,7 @@ mod entry;
 mod error;
 pub mod history;
 pub mod limits;
+pub mod shell;
 mod types;
 pub mod units;
 mod validate;

@@ -111,7 +111,7 @@ impl Node {
         let heard = &self.keeping.heard[&index];
         let against = |id: MemberId| heard.get(&id) == Some(&theirs);
         if self.raft.latest_configuration().has_quorum(against) {
-            let name = crate::shell::word(&self.options.record.name);
+            let name = kvorum_model::shell::word(&self.options.record.name);
             context.out.push(Effect::Fatal(format!(
                 "this member's state differs from its peers' at index {index} (digest {own:032x}, theirs \
                  {theirs:032x}): it stops serving; replace it: `kvorum member replace {name}`"

@@ -44,7 +44,6 @@ mod reads;
 pub mod recovery;
 mod reserved_ids;
 mod retention;
-pub mod shell;
 mod slowness;
 pub mod space;
 pub mod start;

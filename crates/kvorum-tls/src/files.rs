@@ -4,6 +4,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use kvorum_model::shell;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
@@ -32,14 +33,7 @@ impl File<'_> {
 
     /// The path as one word of a shell command.
     pub(crate) fn shell_word(&self) -> String {
-        let path = self.path.display().to_string();
-        match path
-            .chars()
-            .all(|letter| letter.is_alphanumeric() || "/._-".contains(letter))
-        {
-            true => path,
-            false => format!("'{}'", path.replace('\'', r"'\''")),
-        }
+        shell::word(&self.path.to_string_lossy())
     }
 
     /// The content of the file. A file with only white space is an error.

@@ -10,8 +10,8 @@
 use std::time::{Duration, Instant};
 
 use kvorum_model::MemberRecord;
+use kvorum_model::shell::word;
 use kvorum_node::peers::announcing;
-use kvorum_node::shell::word;
 use kvorum_node::{AdminError, AdminReply, AdminRequest, NodeStatus};
 use kvorum_proto::Outcome;
 use kvorum_proto::kvorum::v1::{JoinRequest, JoinResponse};

@@ -9,9 +9,9 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use kvorum_model::shell::word;
 use kvorum_model::{Command, MemberRecord};
 use kvorum_mvcc::ClusterState;
-use kvorum_node::shell::word;
 use kvorum_node::{AdminError, AdminReply, AdminRequest, NodeStatus};
 use kvorum_proto::kvorum::v1::peer_change_request::Change;
 use kvorum_proto::kvorum::v1::{Member, MemberReplacement, PeerChangeRequest, PeerChangeResponse, Suffrage};

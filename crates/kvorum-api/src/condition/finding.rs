@@ -1,6 +1,6 @@
 //! Fills in the texts of a condition's finding.
 
-use kvorum_node::shell::word;
+use kvorum_model::shell::word;
 use kvorum_proto::kvorum::v1::Finding;
 
 use super::{Condition, Present, Scope};
@@ -31,7 +31,7 @@ impl Condition {
             "member" => member.to_owned(),
             "report" => first.to_string(),
             "details" => Vec::from_iter(cases.iter().map(|case| case.detail.as_str())).join("; "),
-            "argument" => word(subject_of(&first.detail)).to_string(),
+            "argument" => word(subject_of(&first.detail)),
             "backup" => backup.to_owned(),
             _ => unreachable!("the row of {self:?} has the unknown placeholder `{name}`"),
         };

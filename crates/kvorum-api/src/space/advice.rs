@@ -1,9 +1,9 @@
 //! The words with which errors, the log, `doctor` and `du` say what fills the store, and what helps.
 
 use kvorum_model::Error;
+use kvorum_model::shell::word;
 use kvorum_model::units::rounded_size;
 use kvorum_mvcc::inspect::MainPrefix;
-use kvorum_node::shell::word;
 use kvorum_proto::{Outcome, kvorum::v1 as pb};
 use tonic::Status;
 

@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use kvorum_backup::Archive;
 use kvorum_cli::args::raw_refused;
-use kvorum_cli::escape::shell_word;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
 use kvorum_cli::moment::{self, Moment};
 use kvorum_cli::progress;
 use kvorum_cli::text::counted;
 use kvorum_etcdctl::restoring::{failure, give_to_owner, print_notes, warn_of_reused_revisions};
+use kvorum_model::shell;
 use kvorum_options::{InitialMember, MemberOptions};
 use kvorum_runtime::restore::{Error, Progress, RestoreOptions, RestoreReport, Source, restore_from};
 use serde_json::json;
@@ -259,10 +259,10 @@ fn note_access(report: &RestoreReport) {
 }
 
 fn starting(options: &MemberOptions) -> String {
-    let data_dir = shell_word(&options.data_dir.to_string_lossy());
+    let data_dir = shell::word(&options.data_dir.to_string_lossy());
     let mut line = format!("kvorum serve --name {} --data-dir {data_dir}", options.name);
     if options.cluster_token != MemberOptions::default().cluster_token {
-        line += &format!(" --cluster-token {}", shell_word(&options.cluster_token));
+        line += &format!(" --cluster-token {}", shell::word(&options.cluster_token));
     }
     line
 }

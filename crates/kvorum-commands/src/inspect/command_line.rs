@@ -2,7 +2,8 @@
 
 use std::fmt::Display;
 
-use kvorum_cli::escape::{self, shell_word};
+use kvorum_cli::escape;
+use kvorum_model::shell;
 
 use crate::ClientArgs;
 
@@ -29,11 +30,12 @@ impl CommandLine {
     }
 
     pub fn option(mut self, flag: &str, value: Option<impl Display>) -> Self {
-        self.options
-            .extend(value.map(|value| match shell_word(&value.to_string()) {
-                word if word.trim_start_matches('\'').starts_with('-') => format!("{flag}={word}"),
-                word => format!("{flag} {word}"),
-            }));
+        if let Some(value) = value {
+            let value = value.to_string();
+            let separator = if value.starts_with('-') { '=' } else { ' ' };
+            self.options
+                .push(format!("{flag}{separator}{}", shell::word(&value)));
+        }
         self
     }
 
@@ -45,11 +47,11 @@ impl CommandLine {
 
     fn text(mut self) -> String {
         let plain: Option<Vec<String>> = (self.arguments.iter())
-            .map(|bytes| escape::plain(bytes).map(shell_word))
+            .map(|bytes| escape::plain(bytes).map(shell::word))
             .collect();
         let arguments = plain.unwrap_or_else(|| {
             self.options.insert(0, "--escaped".to_owned());
-            let escaped = |bytes: &Vec<u8>| shell_word(&escape::escaped(bytes));
+            let escaped = |bytes: &Vec<u8>| shell::word(&escape::escaped(bytes));
             self.arguments.iter().map(escaped).collect()
         });
         let words = match self.arguments.iter().any(|bytes| bytes.starts_with(b"-")) {
@@ -73,8 +75,8 @@ mod tests {
         };
         assert_eq!(undo(b"app/"), "kvorum undo app/ --since 4");
         assert_eq!(undo(b""), "kvorum undo '' --since 4");
-        assert_eq!(undo(b"it's $(x)"), r"kvorum undo 'it'\''s $(x)' --since 4");
-        assert_eq!(undo(b"a\0'"), r"kvorum undo 'a\x00\x27' --escaped --since 4");
+        assert_eq!(undo(b"it's $(x)"), r#"kvorum undo "it's "'$(x)' --since 4"#);
+        assert_eq!(undo(b"a\0'"), r#"kvorum undo "a\\x00\\x27" --escaped --since 4"#);
         assert_eq!(undo(b"--force"), "kvorum undo --since 4 -- --force");
         let search = CommandLine::new("search", &[b"x"]).option("--start", Some("-a"));
         assert_eq!(search.text(), "kvorum search x --start=-a");

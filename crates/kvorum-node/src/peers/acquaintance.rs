@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_model::MemberRecord;
+use kvorum_model::shell;
 use kvorum_mvcc::ClusterState;
 use kvorum_raft::MemberId;
 
 use super::hello::{Hello, PROTOCOL, Rejection, announcing};
-use crate::shell;
 
 /// A member's own Hello, and the data against which it checks those of others.
 #[derive(Clone, Debug)]

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use kvorum_model::shell;
 use kvorum_raft::MemberId;
 
 use super::Verdict;
-use crate::shell;
 
 /// The version of the peer protocol.
 pub const PROTOCOL: u32 = 1;

@@ -1,6 +1,6 @@
 //! How a member that cannot use its files returns to its cluster. The steps depend on how the member is started.
 
-use kvorum_node::shell::word;
+use kvorum_model::shell::word;
 use kvorum_options::MemberOptions;
 
 /// What keeps a member from using its files.

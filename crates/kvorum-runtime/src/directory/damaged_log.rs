@@ -3,9 +3,9 @@
 use std::fmt::Display;
 use std::path::Path;
 
+use kvorum_model::shell::word;
 use kvorum_mvcc::{LsmStore, StateMachine, lsm};
 use kvorum_node::recovery::stored_base;
-use kvorum_node::shell::word;
 use kvorum_raft::Configuration;
 use kvorum_wal::{Recovered, SalvageError, Wal, salvage};
 

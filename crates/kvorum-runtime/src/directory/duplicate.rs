@@ -6,7 +6,7 @@
 use std::io;
 use std::path::Path;
 
-use kvorum_node::shell::word;
+use kvorum_model::shell::word;
 
 use super::identity::Identity;
 use super::notes::DUPLICATE;

@@ -6,8 +6,8 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 
 use kvorum_api::admin::etcd_ids::etcd_cluster_id;
+use kvorum_model::shell::word;
 use kvorum_node::NodeStatus;
-use kvorum_node::shell::word;
 use kvorum_options::MemberOptions;
 
 use super::aside;
@@ -130,5 +130,5 @@ fn command_to_set_aside(places: &Places) -> String {
 
 fn quoted(path: &Path) -> String {
     let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
-    word(&path.to_string_lossy()).into_owned()
+    word(&path.to_string_lossy())
 }

@@ -6,7 +6,7 @@ use std::io::{ErrorKind, Read};
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use kvorum_node::shell::word;
+use kvorum_model::shell::word;
 use kvorum_options::MemberOptions;
 use kvorum_wal::{RealDisk, Wal};
 
@@ -430,7 +430,7 @@ mod tests {
         let command = |dir: &str| rescue_command(Path::new(dir));
         assert!(command("/data/m1").starts_with("kvorum restore /data/m1 --data-dir "));
         assert!(command("/my data/m1").starts_with("kvorum restore '/my data/m1' --data-dir "));
-        assert!(command("/it's").starts_with(r"kvorum restore '/it'\''s' --data-dir "));
+        assert!(command("/it's").starts_with(r#"kvorum restore "/it's" --data-dir "#));
         assert!(
             command("m1").starts_with("kvorum restore /") || command("m1").starts_with("kvorum restore '/")
         );

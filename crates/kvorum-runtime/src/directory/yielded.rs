@@ -6,7 +6,7 @@
 use std::io;
 use std::path::Path;
 
-use kvorum_node::shell::word;
+use kvorum_model::shell::word;
 use kvorum_options::MemberOptions;
 
 use super::advice::{Loss, way_back};

@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 
 use kvorum_api::grpc::service::Service;
 use kvorum_api::names::member_name;
+use kvorum_model::shell::word;
 use kvorum_mvcc::{LsmStore, Reader};
 use kvorum_node::NodeStatus;
 use kvorum_node::history::{Difference, History, Membership, Rival, Rivals, Witness};
-use kvorum_node::shell::word;
 use kvorum_options::MemberOptions;
 use kvorum_proto::kvorum::v1::HistoryWitness;
 use kvorum_raft::{Configuration, Index, MEMBERS_MAX, MemberId};

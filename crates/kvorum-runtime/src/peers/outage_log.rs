@@ -5,8 +5,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use kvorum_api::names::member_label;
+use kvorum_model::shell::word;
 use kvorum_node::peers::{Failure, Hello, Leaderless, Responder, Verdict};
-use kvorum_node::shell::word;
 use kvorum_options::wording::worded;
 use tonic::{Code, Status};
 

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use kvorum_api::activity::now_ms;
-use kvorum_node::shell::word;
+use kvorum_model::shell::word;
 
 use super::decision::losses::ways_back;
 use super::host::{Host, pause};

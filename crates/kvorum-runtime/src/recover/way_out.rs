@@ -2,7 +2,7 @@
 //!
 //! Advice that leads to another machine first stops this member, so that the command there cannot lead back here.
 
-use kvorum_node::shell::word;
+use kvorum_model::shell::word;
 use kvorum_options::MemberOptions;
 
 use super::survey::Survey;

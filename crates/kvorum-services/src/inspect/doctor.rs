@@ -7,8 +7,8 @@ mod space;
 
 use kvorum_api::condition::Condition;
 use kvorum_api::core::report::unequal_members;
+use kvorum_model::shell::word;
 use kvorum_model::units::rounded_size;
-use kvorum_node::shell::word;
 use kvorum_proto::kvorum::v1::finding::Severity::{self, Critical, Warning};
 use kvorum_proto::kvorum::v1::member_report::Reach;
 use kvorum_proto::kvorum::v1::{Finding, MemberReport, Role, SiteStatus, StatusResponse, Suffrage};

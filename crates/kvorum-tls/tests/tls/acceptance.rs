@@ -345,7 +345,7 @@ fn advice_for_a_protected_key_writes_another_file() {
         ..place.named_client("c")
     };
     let why = client.config(HTTP_2).unwrap_err();
-    let word = format!("'{}'", place.path(r"alice'\''s key").unwrap().display());
+    let word = format!("\"{}\"", place.path("alice's key").unwrap().display());
     assert!(
         why.contains(&format!("`openssl pkey -in {word} -out {word}.new`")),
         "{why}"

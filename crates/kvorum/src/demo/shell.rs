@@ -3,6 +3,8 @@
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
+use kvorum_model::shell::word;
+
 /// The command that runs this program from the current directory.
 pub fn invocation() -> String {
     let Ok(program) = std::env::current_exe() else {
@@ -27,16 +29,12 @@ fn typed(program: &Path, here: &Path, path: &OsStr) -> String {
         Ok(relative) => format!("./{}", relative.display()),
         Err(_) => program.display().to_string(),
     };
-    quoted(Path::new(&typed))
+    word(&typed)
 }
 
 /// Quotes a path for the shell, if necessary.
 pub fn quoted(path: &Path) -> String {
-    let path = path.display().to_string();
-    match path.contains(|c: char| c.is_whitespace() || "'\"\\$&;()<>|*?".contains(c)) {
-        true => format!("'{}'", path.replace('\'', "'\\''")),
-        false => path,
-    }
+    word(&path.to_string_lossy())
 }
 
 #[cfg(test)]
@@ -65,6 +63,6 @@ mod tests {
         check(&other, &[&bin], "kvorum");
         check(&other, &[&other, &bin], &absolute);
         let spaced = typed(Path::new("/a b/it's/kvorum"), &other, OsStr::new(""));
-        assert_eq!(spaced, r"'/a b/it'\''s/kvorum'");
+        assert_eq!(spaced, r#""/a b/it's/kvorum""#);
     }
 }

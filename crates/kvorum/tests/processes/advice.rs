@@ -12,7 +12,7 @@ fn advised(text: &str, endpoints: &str) -> Command {
     let lines = text.lines().map(str::trim);
     let found = quoted.chain(lines).find_map(|text| text.strip_prefix("kvorum "));
     let words = found.unwrap_or_else(|| panic!("nothing is advised: {text}"));
-    let mut command = command(words.split(' '));
+    let mut command = command(shlex::split(words).unwrap());
     command.env("KVORUM_ENDPOINTS", endpoints);
     command
 }

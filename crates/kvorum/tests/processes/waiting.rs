@@ -219,7 +219,11 @@ async fn replaced_member_joins_after_damage_and_after_listening_in_vain() {
 
     // The advised command must not go to the waiting member alone.
     let all = cluster.endpoints(2).join(",");
-    for (given, advised) in [(&cluster.members[2].client, "OTHER_MEMBER"), (&all, all.as_str())] {
+    let quoted = format!("'{all}'");
+    for (given, advised) in [
+        (&cluster.members[2].client, "OTHER_MEMBER"),
+        (&all, quoted.as_str()),
+    ] {
         let status = try_run(&["status", "--endpoints", given]).await;
         let advice = format!("`kvorum member replace n3 --endpoints {advised}`");
         assert!(status.stdout.contains(&advice), "{status:?}");

@@ -1,7 +1,7 @@
 //! Tells the operator what a member waits for.
 
+use kvorum_model::shell::word;
 use kvorum_node::adoption::{Evidence, Keys, Step};
-use kvorum_node::shell::word;
 use kvorum_options::MemberOptions;
 
 use super::survey::Round;

@@ -1,6 +1,6 @@
 //! What a member that cannot start tells its operator: why, and what to do. No advice deletes data.
 
-use kvorum_node::shell::word;
+use kvorum_model::shell::word;
 use kvorum_node::start::{Answer, Evidence, Obstacle, Peer, Refusal};
 use kvorum_options::MemberOptions;
 

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use kvorum_node::shell::word;
+use kvorum_model::shell::word;
 
 use crate::recover::evidence::{BackupWriter, Evidence, OwnBackup};
 use crate::recover::plan::Plan;

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use kvorum_node::shell::word;
+use kvorum_model::shell::word;
 use kvorum_options::MemberOptions;
 
 use super::location;

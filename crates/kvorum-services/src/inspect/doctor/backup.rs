@@ -26,7 +26,7 @@ pub(super) fn arguments(backup: &BackupStatus) -> String {
     } else {
         ""
     };
-    format!("{}{key}", kvorum_node::shell::word(&backup.location))
+    format!("{}{key}", kvorum_model::shell::word(&backup.location))
 }
 
 fn command(start: &str, backup: &BackupStatus) -> String {
