@@ -7,6 +7,7 @@ use std::io::{self, Read};
 use std::sync::mpsc::{self, Receiver};
 
 use bytes::{Buf, Bytes};
+use encoding_rs::UTF_8;
 use kvorum_raft::{Entry, EntryKind};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -403,7 +404,10 @@ pub(crate) fn is_uuid(text: &str) -> bool {
 
 /// `None` if it is damaged.
 pub(crate) fn parse_owner(content: &[u8]) -> Result<Option<Owner>, Error> {
-    match serde_json::from_slice::<Owner>(content.strip_prefix(b"\xef\xbb\xbf").unwrap_or(content)) {
+    let (text, _, false) = UTF_8.decode(content) else {
+        return Ok(None);
+    };
+    match serde_json::from_str::<Owner>(&text) {
         Ok(Owner { format, .. }) if format != FORMAT => Err(Error::Refused(format!(
             "the backup has format {format}, and this version reads format {FORMAT}; upgrade kvorum"
         ))),

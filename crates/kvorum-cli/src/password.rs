@@ -166,7 +166,7 @@ fn read_password(prompt: &str) -> Result<String, Failure> {
             "cannot read the password: the first line of standard input has more than {PASSWORD_BYTES_MAX} bytes; \
              check which file is given"
         ))),
-        Ok(_) => typed(line),
+        Ok(_) => typed(&line),
         Err(error) => Err(Failure::usage(format!(
             "cannot read the password: {}",
             os(&error)
@@ -176,7 +176,7 @@ fn read_password(prompt: &str) -> Result<String, Failure> {
 
 /// Decodes a password line and strips its line ending and any byte order mark. A password piped from a file then equals
 /// the same password typed at a prompt.
-fn typed(line: Vec<u8>) -> Result<String, Failure> {
+fn typed(line: &[u8]) -> Result<String, Failure> {
     let line = text::decode(line)
         .map_err(|why| Failure::usage(format!("cannot read the password from standard input: {why}")))?;
     Ok(without_line_end(&line).to_owned())
@@ -215,9 +215,9 @@ mod tests {
     #[test]
     fn a_password_from_a_file_is_what_its_reader_sees() {
         for line in ["pass word\r\n", "\u{feff}pass word\n", "pass word"] {
-            assert_eq!(typed(line.as_bytes().to_vec()).unwrap(), "pass word");
+            assert_eq!(typed(line.as_bytes()).unwrap(), "pass word");
         }
-        let refused = typed(b"Zo\xeb\n".to_vec()).unwrap_err().to_string();
+        let refused = typed(b"Zo\xeb\n").unwrap_err().to_string();
         assert!(refused.contains("not UTF-8"), "{refused}");
     }
 

@@ -8,6 +8,7 @@ use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
+use encoding_rs::{Encoding, UTF_8};
 use kvorum_model::units::format_size;
 
 use crate::failure;
@@ -35,7 +36,7 @@ pub fn read(path: &Path, option: &str) -> Result<String, String> {
             format_size(FILE_BYTES_MAX)
         )));
     }
-    let text = decode(bytes).map_err(refused)?;
+    let text = decode(&bytes).map_err(refused)?;
     Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
 }
 
@@ -44,16 +45,33 @@ pub fn read(path: &Path, option: &str) -> Result<String, String> {
 /// # Errors
 /// The bytes are neither UTF-8 nor UTF-16 with a byte order mark, or the text contains a NUL. The message gives the
 /// cause and the remedy.
-pub fn decode(bytes: Vec<u8>) -> Result<String, String> {
-    let text = match bytes.as_slice() {
-        [0xef, 0xbb, 0xbf, rest @ ..] => utf8(rest.to_vec())?,
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes)?,
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes)?,
-        _ => utf8(bytes)?,
-    };
-    refuse_nul(text.as_bytes())?;
+pub fn decode(bytes: &[u8]) -> Result<String, String> {
+    let (text, encoding, is_malformed) = UTF_8.decode(bytes);
+    // This check comes first. UTF-16 without a byte order mark often fails both, and only this error mentions it.
+    if let Some((before, _)) = text.split_once('\0') {
+        return Err(format!(
+            "line {} has a NUL byte: the file is binary, or UTF-16 without a byte order mark; save it as UTF-8",
+            line_of(before.as_bytes())
+        ));
+    }
+    if is_malformed && encoding == UTF_8 {
+        let (before, rest) = bytes.split_at(Encoding::utf8_valid_up_to(bytes));
+        return Err(format!(
+            "line {} is not UTF-8 (byte 0x{:02X}); save the file as UTF-8",
+            line_of(before),
+            rest[0]
+        ));
+    }
+    if is_malformed {
+        return Err("invalid UTF-16; save the file as UTF-8".to_owned());
+    }
     // Strip repeated byte order marks: each program that saved the file may have added one.
     Ok(text.trim_start_matches('\u{feff}').to_owned())
+}
+
+/// Whether the bytes begin with a byte order mark of UTF-16.
+pub fn is_utf16(bytes: &[u8]) -> bool {
+    Encoding::for_bom(bytes).is_some_and(|(encoding, _)| encoding != UTF_8)
 }
 
 /// The value without what editors add. Text of several lines, such as a private key, may need its final line end.
@@ -65,39 +83,6 @@ pub fn trimmed(mut value: &[u8]) -> &[u8] {
     match value.iter().position(is_line_end) {
         Some(end) if value[end..].iter().all(is_line_end) => &value[..end],
         _ => value,
-    }
-}
-
-fn refuse_nul(text: &[u8]) -> Result<(), String> {
-    match text.iter().position(|byte| *byte == 0) {
-        None => Ok(()),
-        Some(at) => Err(format!(
-            "line {} has a NUL byte: the file is binary, or UTF-16 without a byte order mark; save it as UTF-8",
-            line_of(&text[..at])
-        )),
-    }
-}
-
-fn utf8(bytes: Vec<u8>) -> Result<String, String> {
-    // Check for NUL bytes before validating UTF-8. A UTF-16 file often fails both checks, and only the NUL error
-    // mentions UTF-16.
-    refuse_nul(&bytes)?;
-    String::from_utf8(bytes).map_err(|error| {
-        let (before, rest) = error.as_bytes().split_at(error.utf8_error().valid_up_to());
-        format!(
-            "line {} is not UTF-8 (byte 0x{:02X}); save the file as UTF-8",
-            line_of(before),
-            rest[0]
-        )
-    })
-}
-
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, String> {
-    let (pairs, rest) = bytes.as_chunks();
-    let text = String::from_utf16(&pairs.iter().map(|pair| unit(*pair)).collect::<Vec<_>>());
-    match text {
-        Ok(text) if rest.is_empty() => Ok(text),
-        _ => Err("invalid UTF-16; save the file as UTF-8".to_owned()),
     }
 }
 
@@ -139,42 +124,6 @@ pub fn invisible_character_hint(text: &str) -> String {
     found.map_or(String::new(), |(line, c)| {
         format!("; line {line} has the invisible character {}", code(c))
     })
-}
-
-/// Checks whether `word` is one of the `known` names, mistyped with invisible or non-ASCII characters. Returns the
-/// intended name and the first offending character.
-pub fn mistaken<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) -> Option<(&'a str, char)> {
-    let foreign = word.chars().find(|c| !c.is_ascii_graphic())?;
-    let name = known.into_iter().find(|name| looks_like(word, name))?;
-    Some((name, foreign))
-}
-
-/// True if `word` looks like `name`, ignoring case. Each invisible or non-ASCII character in `word` is a wildcard for
-/// zero or one character. `word` must have at least half as many visible ASCII characters as `name`.
-fn looks_like(word: &str, name: &str) -> bool {
-    let name = name.as_bytes();
-    if 2 * word.chars().filter(char::is_ascii_graphic).count() < name.len() {
-        return false;
-    }
-    // `matched[n]` is true if the part of `word` read so far matches the first `n` bytes of `name`.
-    let mut matched = vec![false; name.len() + 1];
-    matched[0] = true;
-    for c in word.chars() {
-        let mut next = vec![false; name.len() + 1];
-        for at in (0..=name.len()).filter(|at| matched[*at]) {
-            let is_same = name
-                .get(at)
-                .is_some_and(|own| c.eq_ignore_ascii_case(&char::from(*own)));
-            if !c.is_ascii_graphic() {
-                next[at] = true;
-            }
-            if at < name.len() && (is_same || !c.is_ascii_graphic()) {
-                next[at + 1] = true;
-            }
-        }
-        matched = next;
-    }
-    matched[name.len()]
 }
 
 #[cfg(test)]
@@ -226,6 +175,10 @@ mod tests {
             b"a: 1\nb: Zo\xeb\n",
             "line 2 is not UTF-8 (byte 0xEB); save the file as UTF-8",
         );
+        refused(
+            b"\xef\xbb\xbfa: \xef\xbf\xbd\nb: Zo\xeb\n",
+            "line 2 is not UTF-8 (byte 0xEB); save the file as UTF-8",
+        );
         let nul = "line 1 has a NUL byte: the file is binary, or UTF-16 without a byte order mark; save it as UTF-8";
         refused(&utf16_of(TEXT, u16::to_le_bytes)[2..20], nul);
         refused(b"\xff\xfe\0\0a\0\0\0", nul);
@@ -250,25 +203,6 @@ mod tests {
             missing,
             "cannot read /nowhere/f: no such file or directory; check --config"
         );
-    }
-
-    #[test]
-    fn names_that_only_look_right_are_found_out() {
-        let known = ["name", "data-dir", "wal-dir"];
-        for (word, expected) in [
-            ("\u{feff}data-dir", Some(("data-dir", '\u{feff}'))),
-            ("data\u{200b}-dir", Some(("data-dir", '\u{200b}'))),
-            ("Data\u{2011}Dir", Some(("data-dir", '\u{2011}'))),
-            ("d\u{430}t\u{430}-dir", Some(("data-dir", '\u{430}'))),
-            ("name ", Some(("name", ' '))),
-            ("name", None),
-            ("data_dir", None),
-            ("data-dirs", None),
-            ("名前", None),
-            ("größe", None),
-        ] {
-            assert_eq!(mistaken(word, known), expected, "{word}");
-        }
     }
 
     #[test]

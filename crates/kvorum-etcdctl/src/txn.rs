@@ -6,6 +6,7 @@ use std::io::{self, BufRead, Read};
 
 use clap::ArgMatches;
 use kvorum_cli::failure;
+use kvorum_cli::text;
 use kvorum_cli::txn::{TEXT_BYTES_MAX, parse_compare};
 use kvorum_client::proto::etcd::{Compare, RequestOp, TxnRequest, request_op::Request};
 
@@ -48,11 +49,10 @@ fn read_section(input: &mut io::Take<impl BufRead>) -> Result<Vec<String>, Faile
                 _ => "EOF",
             }));
         }
-        let line = str::from_utf8(&line).ok().filter(|line| !line.contains('\0'));
-        let line = line.ok_or_else(|| {
+        let line = text::decode(&line).map_err(|_| {
             Failed::input("the transaction is not UTF-8; write binary data with escapes in quotes, for example \"\\xff\"")
         })?;
-        match line.trim_start_matches('\u{feff}').trim() {
+        match line.trim() {
             "" => return Ok(lines),
             line => lines.push(line.to_owned()),
         }

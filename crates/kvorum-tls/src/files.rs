@@ -4,6 +4,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use encoding_rs::UTF_8;
 use kvorum_model::shell;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::{self, PemObject};
@@ -57,9 +58,14 @@ impl File<'_> {
         }
     }
 
-    /// The content of the file as DER, or as ASCII with PEM.
+    /// The content of the file as DER, or as UTF-8 with PEM.
     pub(crate) fn read(&self) -> Result<Vec<u8>, String> {
-        let bytes = self.raw().map(as_ascii)?;
+        let bytes = self.raw()?;
+        if !is_der(&bytes) {
+            // The text between blocks may have any encoding. Within a block, a malformed character is not base64.
+            let (text, ..) = UTF_8.decode(&bytes);
+            return Ok(text.into_owned().into_bytes());
+        }
         if is_pkcs12(&bytes) {
             // openssl empties its output before it reads its input, so no advice may name one file for both.
             let path = self.shell_word();
@@ -217,18 +223,4 @@ fn with_plain_label(pem: &[u8], label: &str) -> Vec<u8> {
         .map(plain)
         .collect::<String>()
         .into_bytes()
-}
-
-/// Converts PEM to ASCII. Some editors and shells save it as UTF-16, or with a byte order mark.
-fn as_ascii(bytes: Vec<u8>) -> Vec<u8> {
-    let wide = |rest: &[u8], read: fn([u8; 2]) -> u16| {
-        let units: Vec<u16> = rest.as_chunks().0.iter().map(|&pair| read(pair)).collect();
-        String::from_utf16_lossy(&units).into_bytes()
-    };
-    match &bytes[..] {
-        [0xff, 0xfe, rest @ ..] => wide(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => wide(rest, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, rest @ ..] => rest.to_vec(),
-        _ => bytes,
-    }
 }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use encoding_rs::UTF_8;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use reqwest::{NoProxy, Proxy, Url};
 
@@ -34,7 +35,8 @@ impl Variables {
     /// Values often come from files, so white space around them and a byte order mark do not count.
     pub fn new(mut values: BTreeMap<String, String>) -> Variables {
         for value in values.values_mut() {
-            *value = value.trim_start_matches('\u{feff}').trim().to_owned();
+            let (text, _) = UTF_8.decode_with_bom_removal(value.as_bytes());
+            *value = text.trim().to_owned();
         }
         Variables {
             values,

@@ -181,8 +181,7 @@ fn read_edited(original: &[u8], file: &Path) -> Result<Vec<u8>, Failure> {
     let saved = fs::read(file).map_err(|error| {
         Failure::error(format!("cannot read {}: {}", file.display(), failure::os(&error)))
     })?;
-    let edited =
-        text::decode(saved.clone()).map_err(|why| Failure::error(format!("nothing was written: {why}")))?;
+    let edited = text::decode(&saved).map_err(|why| Failure::error(format!("nothing was written: {why}")))?;
     let text = form::restore(&String::from_utf8_lossy(original), &edited).into_bytes();
     if saved.strip_suffix(b"\n") == Some(&text[..]) {
         eprintln!("the final newline is left out, because the value had none");

@@ -115,7 +115,7 @@ pub fn fuzz(input: &[u8]) -> bool {
 
 /// Decodes the input as text. On failure, the message explains how to escape binary data.
 fn decoded(bytes: Vec<u8>) -> Result<String, String> {
-    let text = text::decode(bytes).map_err(|why| {
+    let text = text::decode(&bytes).map_err(|why| {
         format!("{why}, and write binary data with escapes in quotes, for example \"\\xff\"")
     })?;
     let has_cr_line_ends = !text.contains('\n');

@@ -106,10 +106,9 @@ fn read(file: &Path, which: RuleFiles) -> Result<Option<Gitignore>, Failure> {
         }
         Err(error) => return Err(cannot_read(file, &error)),
     };
-    let is_utf16 = bytes.starts_with(b"\xff\xfe") || bytes.starts_with(b"\xfe\xff");
     let has_cr_line_ends = bytes.contains(&b'\r') && !bytes.contains(&b'\n');
     if which == RuleFiles::MisreadByGit {
-        let cause = match (is_utf16, has_cr_line_ends) {
+        let cause = match (text::is_utf16(&bytes), has_cr_line_ends) {
             (true, _) => "is UTF-16",
             (_, true) => "has CR line ends",
             _ => return Ok(None),
@@ -121,7 +120,7 @@ fn read(file: &Path, which: RuleFiles) -> Result<Option<Gitignore>, Failure> {
     }
 
     let invalid = |why: String| Failure::usage(format!("cannot read {}: {why}", file.display()));
-    let mut text = text::decode(bytes).map_err(invalid)?;
+    let mut text = text::decode(&bytes).map_err(invalid)?;
     if has_cr_line_ends {
         text = text.replace('\r', "\n");
     }

@@ -9,8 +9,10 @@
 use std::fmt;
 use std::io::{self, BufRead, BufReader, Cursor, Read};
 
+use encoding_rs::UTF_8;
 use flate2::read::MultiGzDecoder;
 use kvorum_cli::failure::{self, Failure};
+use kvorum_cli::text::BYTE_ORDER_MARK;
 
 use super::utf16::Utf16;
 use crate::record::{Encoding, InputRecord, parse_line, parse_response_record};
@@ -19,7 +21,6 @@ use crate::record::{Encoding, InputRecord, parse_line, parse_response_record};
 const RECORD_BYTES_MAX: usize = 16 << 20;
 /// Enough of an input to tell its format.
 const START_BYTES: u64 = 256;
-const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 const GZIP: &[u8] = b"\x1f\x8b";
 /// The fields with which a response may begin.
 const RESPONSE_FIELDS: [&str; 6] = ["header", "revision", "count", "kvs", "keys", "more"];
@@ -100,20 +101,16 @@ impl Input {
             input = Box::new(MultiGzDecoder::new(Cursor::new(start).chain(input)));
             start = peek(&mut input)?;
         }
-        if start.starts_with(b"\xff\xfe") || start.starts_with(b"\xfe\xff") {
-            let unit = if start[0] == 0xff {
-                u16::from_le_bytes
-            } else {
-                u16::from_be_bytes
-            };
-            input = Box::new(Utf16::new(Cursor::new(start).chain(input), unit));
-            start = peek(&mut input)?;
+        if let Some((encoding, mark_bytes)) = encoding_rs::Encoding::for_bom(&start) {
+            start.drain(..mark_bytes);
+            if encoding != UTF_8 {
+                input = Box::new(Utf16::new(Cursor::new(start).chain(input), encoding));
+                start = peek(&mut input)?;
+            }
         }
         if start.starts_with(b"kvSH") || start.get(16..20) == Some(b"\xed\xda\x0c\xed") {
             return Err(Failure::usage("the file is a snapshot; use `kvorum restore`"));
         }
-        // Some editors write a byte order mark at the start of a file. It is not part of the first record.
-        let start = start.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&start).to_vec();
         let text = String::from_utf8_lossy(&start);
         let field = text
             .trim_start()

@@ -14,6 +14,7 @@ use std::fs::File;
 use std::io::Read;
 use std::time::{Duration, Instant};
 
+use encoding_rs::UTF_8;
 use kvorum_node::peers::Hello;
 use kvorum_node::start::{Caller, Invitation};
 use kvorum_options::join_token::{JoinToken, NoJoinToken};
@@ -98,13 +99,14 @@ fn token_of(options: &MemberOptions) -> Result<Option<JoinToken>, StartError> {
         return Ok(options.join_token.clone());
     };
     let refused = |why: String| StartError::Other(format!("join-token-file {}: {why}", path.display()));
-    let mut text = String::new();
+    let mut bytes = Vec::new();
     File::open(path)
-        .and_then(|file| file.take(TOKEN_FILE_BYTES_MAX).read_to_string(&mut text))
+        .and_then(|file| file.take(TOKEN_FILE_BYTES_MAX).read_to_end(&mut bytes))
         .map_err(|error| refused(error.to_string()))?;
-    // Some editors write a byte order mark before the text.
-    let token = text.trim_start_matches('\u{feff}').trim().parse();
-    token
+    // A token is ASCII, so malformed text is refused as no token.
+    let (text, ..) = UTF_8.decode(&bytes);
+    text.trim()
+        .parse()
         .map(Some)
         .map_err(|error: NoJoinToken| refused(error.to_string()))
 }

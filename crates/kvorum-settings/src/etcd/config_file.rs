@@ -82,14 +82,7 @@ fn parse(text: &str) -> Result<Values, String> {
         } else if let Some(flag) = flag_of(key) {
             set(&mut values, flag, key, value)?;
         } else {
-            let sections = SECTIONS.iter().map(|(section, _)| *section);
-            let flags = FLAGS.iter().map(|flag| flag.name);
-            ignore(
-                &mut values,
-                "",
-                key,
-                flags.chain(sections).chain(["discovery-config"]),
-            )?;
+            ignore(&mut values, key)?;
         }
     }
     Ok(values)
@@ -98,23 +91,17 @@ fn parse(text: &str) -> Result<Values, String> {
 /// Warns about an unknown key, as etcd does.
 ///
 /// # Errors
-/// The key looks like a known key, but contains an invisible or non-ASCII character. Such a typo is hard to spot, so a
-/// warning is not enough.
-fn ignore(
-    values: &mut Values,
-    section: &str,
-    key: &str,
-    known: impl Iterator<Item = &'static str>,
-) -> Result<(), String> {
-    if let Some((name, c)) = text::mistaken(key, known) {
+/// The key has a character outside ASCII, which no key of etcd has. Such a typo is hard to spot, so a warning is not enough.
+fn ignore(values: &mut Values, key: &str) -> Result<(), String> {
+    if let Some(c) = key.chars().find(|c| !c.is_ascii()) {
         return Err(format!(
-            "the key {key:?} looks like {section}{name}, but has the character {}; type the key again",
+            "the unknown key {key:?} has the character {}; type the key again, or remove it",
             text::code(c)
         ));
     }
-    values.warnings.push(format!(
-        "unknown key {section}{key} in the configuration file is ignored"
-    ));
+    values
+        .warnings
+        .push(format!("unknown key {key} in the configuration file is ignored"));
     Ok(())
 }
 
@@ -146,10 +133,7 @@ fn read_section(
                 let flag = flag_of(flag).expect("sections name flags");
                 set(values, flag, &format!("{section}.{name}"), value)?;
             }
-            None => {
-                let known = keys.iter().map(|(own, _)| *own);
-                ignore(values, &format!("{section}."), name, known)?;
-            }
+            None => ignore(values, &format!("{section}.{name}"))?,
         }
     }
     Ok(())
@@ -315,24 +299,16 @@ grpc-keepalive-interval: 10s
         std::fs::write(file.path(), "\u{feff}data-dir: /d\nname: n\n").unwrap();
         let values = read(file.path()).unwrap();
         assert_eq!((values.given("data-dir"), values.warnings.len()), (Some("/d"), 0));
-        for (text, name) in [
-            ("name: n\n\u{feff}data-dir: /d\n", "data-dir"),
-            ("data\u{200b}-dir: /d\n", "data-dir"),
-            ("data\u{2011}dir: /d\n", "data-dir"),
-            (
-                "peer-transport-security:\n  cert-file\u{2060}: a\n",
-                "peer-transport-security.cert-file",
-            ),
-            (
-                "peer\u{ad}-transport-security:\n  cert-file: a\n",
-                "peer-transport-security",
-            ),
+        for (text, code) in [
+            ("name: n\n\u{feff}data-dir: /d\n", "U+FEFF"),
+            ("data\u{200b}-dir: /d\n", "U+200B"),
+            ("data\u{2011}dir: /d\n", "U+2011"),
+            ("d\u{430}ta-dir: /d\n", "U+0430"),
+            ("peer-transport-security:\n  cert-file\u{2060}: a\n", "U+2060"),
+            ("peer\u{ad}-transport-security:\n  cert-file: a\n", "U+00AD"),
         ] {
             let why = parse(text).unwrap_err();
-            assert!(
-                why.contains(&format!("looks like {name}, but has the character U+")),
-                "{why}"
-            );
+            assert!(why.contains(&format!("has the character {code}")), "{why}");
         }
         let values = parse("data-dir: \"/d\u{200b}\"\n").unwrap();
         assert_eq!(

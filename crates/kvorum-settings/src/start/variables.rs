@@ -172,12 +172,13 @@ impl Variables {
         self.is_file_given = is_given;
         for (line, name) in &parsed.malformed {
             let place = format!("{}, line {line}", path.display());
-            // A name that looks like a dist-kv-store variable but has an invisible or non-ASCII character is always an
-            // error. Other malformed lines in the default `.env` cause only a warning, because that file may belong to
-            // another program.
-            if let Some((known, c)) = text::mistaken(name, dist_kv_names::VARIABLES) {
+            // A character outside ASCII is hard to spot, so it is an error in any name that would be read. Other malformed
+            // lines in the default `.env` cause only a warning, because that file may belong to another program.
+            if let Some(c) = name.chars().find(|c| !c.is_ascii())
+                && (is_given || dist_kv_names::owns(&name.replace(|c: char| !c.is_ascii(), "")))
+            {
                 return Err(Failure::usage(format!(
-                    "{place}: the name {name:?} looks like {known}, but has the character {}; type the name again",
+                    "{place}: the name has the character {}; type the name again",
                     text::code(c)
                 )));
             }
@@ -358,13 +359,16 @@ mod tests {
         std::fs::write(&file, "SERVER_ADDRESS=a:1\nSERVICE_RAFT_STORE_DIR\u{200b}=/d\n").unwrap();
         for asked in [EnvFile::Default, EnvFile::Given(&file)] {
             let refused = Variables::read([], asked, dir.path()).unwrap_err().to_string();
-            let translation =
-                "line 2: the name \"SERVICE_RAFT_STORE_DIR\\u{200b}\" looks like SERVICE_RAFT_STORE_DIR";
             assert!(
-                refused.contains(translation) && refused.contains("U+200B"),
+                refused.contains("line 2: the name has the character U+200B"),
                 "{refused}"
             );
         }
+
+        // The default file may belong to another program.
+        std::fs::write(&file, "SERVER_ADDRESS=a:1\nGRÖSSE=1\n").unwrap();
+        let variables = Variables::read([], EnvFile::Default, dir.path()).unwrap();
+        assert!(variables.warnings[0].contains("line 2: ignored"));
     }
 
     #[test]

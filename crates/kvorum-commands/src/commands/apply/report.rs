@@ -8,6 +8,7 @@ use std::io::Write;
 use bytes::Bytes;
 use kvorum_cli::escape;
 use kvorum_cli::failure::Failure;
+use kvorum_cli::text::{BYTE_ORDER_MARK, is_utf16};
 use kvorum_client::proto::v1::Version;
 use kvorum_records::folder::{Change, Plan};
 use serde_json::{Value, json};
@@ -92,10 +93,7 @@ fn warn_of_invisible_bytes(plan: &Plan) {
         }
     };
     warn("a byte order mark", |value| {
-        matches!(
-            value,
-            [0xef, 0xbb, 0xbf, ..] | [0xff, 0xfe, ..] | [0xfe, 0xff, ..]
-        )
+        value.starts_with(BYTE_ORDER_MARK) || is_utf16(value)
     });
     warn("CRLF or CR line ends", |value| {
         value.contains(&b'\r') && str::from_utf8(value).is_ok()

@@ -102,7 +102,7 @@ fn holder(files: &Files, name: &str, authority: &X509Certificate<'_>) -> Result<
 }
 
 fn read(path: &Path) -> Result<CertificateDer<'static>, String> {
-    let text = kvorum_cli::text::decode(fs::read(path).map_err(|error| kvorum_cli::failure::os(&error))?)?;
+    let text = kvorum_cli::text::decode(&fs::read(path).map_err(|error| kvorum_cli::failure::os(&error))?)?;
     CertificateDer::from_pem_slice(text.as_bytes())
         .map_err(|_| "it has no certificate in PEM format".to_owned())
 }

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use kvorum_cli::child::CREDENTIALS_VARIABLE;
 use kvorum_cli::escape;
 use kvorum_cli::failure::{Code, Failure};
-use kvorum_cli::text::{BYTE_ORDER_MARK, counted, trimmed};
+use kvorum_cli::text::{BYTE_ORDER_MARK, counted, is_utf16, trimmed};
 use kvorum_client::KeyValue;
 
 use crate::neighbours;
@@ -194,11 +194,9 @@ fn editor_mark(value: &[u8]) -> Option<&'static str> {
 
 fn check_value(name: &str, key: &str, value: &[u8]) -> Result<(), Failure> {
     let reason = if value.contains(&0) {
-        match value {
-            [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => {
-                "its value is UTF-16 instead of UTF-8, and has a zero byte"
-            }
-            _ => "its value has a zero byte",
+        match is_utf16(value) {
+            true => "its value is UTF-16 instead of UTF-8, and has a zero byte",
+            false => "its value has a zero byte",
         }
     } else if name.len() + value.len() + "=\0".len() > VARIABLE_BYTES_MAX {
         "name and value exceed 128KiB"

@@ -37,7 +37,7 @@ pub(super) fn reason_to_keep_grant(is_caller: bool, role: &str, wanted: &[String
 /// The user that a client certificate names. The client reports a file that cannot be read.
 pub(super) fn user_of_certificate(file: &Path) -> Option<String> {
     let bytes = std::fs::read(file).ok()?;
-    let certificate = match text::decode(bytes.clone()) {
+    let certificate = match text::decode(&bytes) {
         Ok(pem) => CertificateDer::from_pem_slice(pem.as_bytes()).ok()?,
         // The file is DER, or PEM with a comment in another encoding.
         Err(_) => CertificateDer::from_pem_slice(&bytes).unwrap_or(CertificateDer::from(bytes)),
