@@ -12,12 +12,12 @@ mod lists;
 use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
+use prost::encoding::{encode_varint, encoded_len_varint};
 
 use super::errors::Errors;
 use super::http2::{Connection, Handler};
 use super::message::{
-    Field, Fields, header_revision, is_value, push_key, push_put, push_varint, put_length, varint_field,
-    varint_length,
+    Field, Fields, header_revision, is_value, push_key, push_put, put_length, varint_field,
 };
 
 /// The gRPC methods. The constants below are indexes into this list.
@@ -297,14 +297,14 @@ impl Load {
     fn txn(&mut self, connection: &mut Connection<Call>, key: u64, puts: u64) {
         let put_length = self.put_length();
         let call = self.begin(Kind::Txn, key, puts, self.acknowledged + 1);
-        let op_length = 1 + varint_length(put_length as u64) + put_length;
-        let length = puts as usize * (1 + varint_length(op_length as u64) + op_length);
+        let op_length = 1 + encoded_len_varint(put_length as u64) + put_length;
+        let length = puts as usize * (1 + encoded_len_varint(op_length as u64) + op_length);
         connection.call(TXN, call, length, |out| {
             for n in 0..puts {
                 self.sequence += 1;
                 for bytes in [op_length, put_length] {
                     out.push(0x12);
-                    push_varint(out, bytes as u64);
+                    encode_varint(bytes as u64, out);
                 }
                 let key = (key + n) % self.plan.key_space;
                 push_put(out, key, self.sequence, self.plan.key_size, self.plan.value_size);
@@ -317,7 +317,7 @@ impl Load {
         let keys = self.plan.keys_read;
         let key = key.min(self.plan.key_space - keys);
         let (key_size, serializable) = (self.plan.key_size, self.plan.serializable);
-        let key_length = 1 + varint_length(key_size as u64) + key_size;
+        let key_length = 1 + encoded_len_varint(key_size as u64) + key_size;
         let length = key_length * if keys > 1 { 2 } else { 1 } + if serializable { 2 } else { 0 };
         let revision_min = if serializable {
             0
@@ -329,7 +329,7 @@ impl Load {
         connection.call(RANGE, call, length, |out| {
             let mut push_field = |tag, key| {
                 out.push(tag);
-                push_varint(out, key_size as u64);
+                encode_varint(key_size as u64, out);
                 push_key(out, key, key_size);
             };
             push_field(0x0a, key);
@@ -346,9 +346,9 @@ impl Load {
     fn lease_grant(&mut self, connection: &mut Connection<Call>) {
         let ttl_s = self.plan.lease_ttl_s;
         let call = self.begin(Kind::LeaseGrant, 0, 0, 0);
-        connection.call(LEASE_GRANT, call, 1 + varint_length(ttl_s), |out| {
+        connection.call(LEASE_GRANT, call, 1 + encoded_len_varint(ttl_s), |out| {
             out.push(0x08);
-            push_varint(out, ttl_s);
+            encode_varint(ttl_s, out);
         });
     }
 
@@ -356,9 +356,9 @@ impl Load {
     fn lease_keep_alive(&mut self, connection: &mut Connection<Call>) {
         let lease = self.leases[self.random.usize(..self.leases.len())];
         let call = self.begin(Kind::LeaseKeepAlive, lease, 0, 0);
-        connection.call(LEASE_KEEP_ALIVE, call, 1 + varint_length(lease), |out| {
+        connection.call(LEASE_KEEP_ALIVE, call, 1 + encoded_len_varint(lease), |out| {
             out.push(0x08);
-            push_varint(out, lease);
+            encode_varint(lease, out);
         });
     }
 
@@ -563,7 +563,7 @@ mod tests {
 
     fn header(revision: u64) -> Vec<u8> {
         let mut header = vec![0x08, 0x01, 0x18];
-        push_varint(&mut header, revision);
+        encode_varint(revision, &mut header);
         delimited(1, &header)
     }
 
@@ -573,7 +573,7 @@ mod tests {
         push_value(&mut v, value_of, 3, 50);
         let mut record = delimited(1, &k);
         record.push(0x18);
-        push_varint(&mut record, mod_revision);
+        encode_varint(mod_revision, &mut record);
         record.extend(delimited(5, &v));
         let mut message = header(mod_revision + 5);
         message.extend(delimited(2, &record));

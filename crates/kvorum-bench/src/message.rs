@@ -1,5 +1,7 @@
 //! Encodes and decodes protobuf messages, and generates the keys and values in them.
 
+use prost::encoding::{decode_varint, encode_varint, encoded_len_varint};
+
 /// Size of a value's header (key index and sequence number), in bytes.
 pub const VALUE_HEAD: usize = 16;
 
@@ -63,39 +65,25 @@ pub fn push_key(out: &mut Vec<u8>, key: u64, size: usize) {
     }
 }
 
-/// Number of bytes that [`push_varint`] appends.
-pub fn varint_length(value: u64) -> usize {
-    (70 - (value | 1).leading_zeros() as usize) / 7
-}
-
-/// Appends a protobuf varint.
-pub fn push_varint(out: &mut Vec<u8>, mut value: u64) {
-    while value >= 0x80 {
-        out.push(value as u8 | 0x80);
-        value >>= 7;
-    }
-    out.push(value as u8);
-}
-
 /// Size of a `PutRequest`, in bytes.
 pub fn put_length(key_size: usize, value_size: usize) -> usize {
-    2 + varint_length(key_size as u64) + varint_length(value_size as u64) + key_size + value_size
+    2 + encoded_len_varint(key_size as u64) + encoded_len_varint(value_size as u64) + key_size + value_size
 }
 
 /// Appends a `PutRequest` whose key and value come from [`push_key`] and [`push_value`].
 pub fn push_put(out: &mut Vec<u8>, key: u64, sequence: u64, key_size: usize, value_size: usize) {
     out.push(0x0a);
-    push_varint(out, key_size as u64);
+    encode_varint(key_size as u64, out);
     push_key(out, key, key_size);
     out.push(0x12);
-    push_varint(out, value_size as u64);
+    encode_varint(value_size as u64, out);
     push_value(out, key, sequence, value_size);
 }
 
 /// Encodes `bytes` as the length-delimited protobuf field `number`.
 pub fn delimited(number: u8, bytes: &[u8]) -> Vec<u8> {
     let mut out = vec![number << 3 | 2];
-    push_varint(&mut out, bytes.len() as u64);
+    encode_varint(bytes.len() as u64, &mut out);
     out.extend_from_slice(bytes);
     out
 }
@@ -163,30 +151,18 @@ impl<'a> Iterator for Fields<'a> {
 
 impl<'a> Fields<'a> {
     fn field(&mut self) -> Option<(u64, Field<'a>)> {
-        let tag = self.varint()?;
+        let tag = decode_varint(&mut self.0).ok()?;
         let field = match tag & 7 {
-            0 => Field::Varint(self.varint()?),
+            0 => Field::Varint(decode_varint(&mut self.0).ok()?),
             1 => self.take(8).map(|_| Field::Fixed)?,
             2 => {
-                let length = usize::try_from(self.varint()?).ok()?;
+                let length = usize::try_from(decode_varint(&mut self.0).ok()?).ok()?;
                 Field::Bytes(self.take(length)?)
             }
             5 => self.take(4).map(|_| Field::Fixed)?,
             _ => return None,
         };
         Some((tag >> 3, field))
-    }
-
-    fn varint(&mut self) -> Option<u64> {
-        let mut value = 0u64;
-        for (at, byte) in self.0.iter().take(10).enumerate() {
-            value |= u64::from(byte & 0x7f) << (7 * at).min(63);
-            if byte & 0x80 == 0 {
-                self.0 = &self.0[at + 1..];
-                return Some(value);
-            }
-        }
-        None
     }
 
     fn take(&mut self, length: usize) -> Option<&'a [u8]> {
@@ -216,18 +192,6 @@ mod tests {
                 *value.last_mut().unwrap() ^= 1;
                 assert!(!is_value(&value, 5, size));
             }
-        }
-        for (value, length) in [
-            (0, 1),
-            (127, 1),
-            (128, 2),
-            (16_383, 2),
-            (16_384, 3),
-            (u64::MAX, 10),
-        ] {
-            let mut out = Vec::new();
-            push_varint(&mut out, value);
-            assert_eq!((varint_length(value), out.len()), (length, length));
         }
     }
 }

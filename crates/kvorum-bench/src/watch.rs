@@ -7,14 +7,14 @@
 use std::time::{Duration, Instant};
 
 use kvorum_cli::failure::{self, Failure};
+use prost::encoding::encode_varint;
 use serde_json::json;
 
 use super::errors::Errors;
 use super::http2::{Connection, Handler};
 use super::load::{CallMetrics, PUT, WATCH};
 use super::message::{
-    Field, Fields, VALUE_HEAD, header_revision, is_value, push_key, push_put, push_varint, put_length,
-    varint_field,
+    Field, Fields, VALUE_HEAD, header_revision, is_value, push_key, push_put, put_length, varint_field,
 };
 use super::report::{Measuring, Report};
 use super::{Access, BenchArgs, DRAIN_TIMEOUT, POLL_MAX, await_answers};
@@ -268,13 +268,13 @@ fn watch_request(key: u64, keys: u64, key_size: usize, id: u64) -> Vec<u8> {
     let mut create = Vec::new();
     for (tag, key) in [(0x0a, key), (0x12, key + keys)] {
         create.push(tag);
-        push_varint(&mut create, key_size as u64);
+        encode_varint(key_size as u64, &mut create);
         push_key(&mut create, key, key_size);
     }
     create.push(0x38);
-    push_varint(&mut create, id);
+    encode_varint(id, &mut create);
     let mut request = vec![0x0a];
-    push_varint(&mut request, create.len() as u64);
+    encode_varint(create.len() as u64, &mut request);
     request.extend_from_slice(&create);
     request
 }

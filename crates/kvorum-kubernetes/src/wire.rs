@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use prost::encoding::{WireType, decode_key, decode_varint};
+
 /// One value of a field. Only a schema can tell whether bytes are text or another message.
 #[derive(Clone, Copy)]
 pub enum Raw<'a> {
@@ -18,17 +20,16 @@ impl<'a> Message<'a> {
     pub fn parse(mut rest: &'a [u8]) -> Option<Message<'a>> {
         let mut message = Message::default();
         while !rest.is_empty() {
-            let tag = u32::try_from(varint(&mut rest)?).ok()?;
-            let number = Some(tag >> 3).filter(|number| *number > 0)?;
-            let value = match tag & 7 {
-                0 => Raw::Integer(varint(&mut rest)?.cast_signed()),
-                1 => Raw::Bytes(rest.split_off(..8)?),
-                2 => {
-                    let length = usize::try_from(varint(&mut rest)?).ok()?;
+            let (number, wire_type) = decode_key(&mut rest).ok()?;
+            let value = match wire_type {
+                WireType::Varint => Raw::Integer(decode_varint(&mut rest).ok()?.cast_signed()),
+                WireType::SixtyFourBit => Raw::Bytes(rest.split_off(..8)?),
+                WireType::LengthDelimited => {
+                    let length = usize::try_from(decode_varint(&mut rest).ok()?).ok()?;
                     Raw::Bytes(rest.split_off(..length)?)
                 }
-                5 => Raw::Bytes(rest.split_off(..4)?),
-                _ => return None,
+                WireType::ThirtyTwoBit => Raw::Bytes(rest.split_off(..4)?),
+                WireType::StartGroup | WireType::EndGroup => return None,
             };
             message.0.entry(number).or_default().push(value);
         }
@@ -48,16 +49,4 @@ impl<'a> Message<'a> {
             Raw::Integer(_) => None,
         }
     }
-}
-
-fn varint(rest: &mut &[u8]) -> Option<u64> {
-    let mut number = 0;
-    for shift in (0..u64::BITS).step_by(7) {
-        let byte = *rest.split_off_first()?;
-        number |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Some(number);
-        }
-    }
-    None
 }

@@ -1,8 +1,10 @@
 //! Reads of the whole prefix `bench/`: its first page, its key count, or all of its keys in pages or as a stream.
 
+use prost::encoding::encode_varint;
+
 use super::{Call, Kind, Load, RANGE, RANGE_STREAM};
 use crate::http2::Connection;
-use crate::message::{Field, Fields, delimited, header_revision, push_key, push_varint, varint_field};
+use crate::message::{Field, Fields, delimited, header_revision, push_key, varint_field};
 
 impl Load {
     /// Starts a read of the prefix.
@@ -37,7 +39,7 @@ impl Load {
         ] {
             if value != 0 {
                 request.push(number << 3);
-                push_varint(&mut request, value);
+                encode_varint(value, &mut request);
             }
         }
         let write = |out: &mut Vec<u8>| out.extend_from_slice(&request);

@@ -20,6 +20,7 @@ use bytes::Bytes;
 use kvorum_model::{Error, KeyRange, KeyValue, Revision};
 use kvorum_store::sorter::{Position, Sorter};
 use kvorum_store::{Store, StoreError, View};
+use prost::encoding::encode_varint;
 
 use super::{ReadError, ReadView, scan_at};
 use crate::layout::{DATA, HISTORY, corrupt, is_live, raw_key, read_record, record_sub, split_data_key};
@@ -226,7 +227,7 @@ fn revision_key((main, sub): Position, key_bytes: usize) -> Vec<u8> {
 fn push_integer(out: &mut Vec<u8>, field: u8, value: i64) {
     if value != 0 {
         out.push(field << 3);
-        push_varint(out, value as u64);
+        encode_varint(value as u64, out);
     }
 }
 
@@ -238,16 +239,8 @@ fn push_bytes(out: &mut Vec<u8>, field: u8, value: &[u8]) {
 fn push_length(out: &mut Vec<u8>, field: u8, bytes: usize) {
     if bytes != 0 {
         out.push(field << 3 | 2);
-        push_varint(out, bytes as u64);
+        encode_varint(bytes as u64, out);
     }
-}
-
-fn push_varint(out: &mut Vec<u8>, mut value: u64) {
-    while value >= 0x80 {
-        out.push(value as u8 | 0x80);
-        value >>= 7;
-    }
-    out.push(value as u8);
 }
 
 /// Castagnoli's polynomial without x^32, the lowest power in the highest bit.

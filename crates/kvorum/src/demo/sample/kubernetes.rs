@@ -2,6 +2,8 @@
 //!
 //! The field numbers are those of the `generated.proto` files in `k8s.io/api` and `k8s.io/apimachinery`.
 
+use prost::encoding::{bytes, uint64};
+
 use super::Pair;
 
 const NAMESPACE: &str = "shop";
@@ -19,28 +21,19 @@ impl AsRef<[u8]> for Message {
 }
 
 impl Message {
-    fn varint(mut self, mut value: u64) -> Self {
-        while value >= 0x80 {
-            self.0.push(value as u8 | 0x80);
-            value >>= 7;
-        }
-        self.0.push(value as u8);
+    fn number(mut self, field: u32, value: u64) -> Self {
+        uint64::encode(field, &value, &mut self.0);
         self
     }
 
-    fn number(self, field: u64, value: u64) -> Self {
-        self.varint(field << 3).varint(value)
-    }
-
     /// Adds a string or a message.
-    fn with(self, field: u64, value: impl AsRef<[u8]>) -> Self {
-        let mut message = self.varint((field << 3) | 2).varint(value.as_ref().len() as u64);
-        message.0.extend(value.as_ref());
-        message
+    fn with(mut self, field: u32, value: impl AsRef<[u8]>) -> Self {
+        bytes::encode(field, &value.as_ref().to_vec(), &mut self.0);
+        self
     }
 
     /// Adds an entry of a map.
-    fn entry(self, field: u64, key: &str, value: &str) -> Self {
+    fn entry(self, field: u32, key: &str, value: &str) -> Self {
         self.with(field, message().with(1, key).with(2, value))
     }
 }
