@@ -1,4 +1,6 @@
 //! systemd's notification protocol (sd_notify(3)): datagrams to the socket in `NOTIFY_SOCKET`.
+//!
+//! The crate `sd-notify` does not fit: it has no time limit for a full queue, and no abstract socket names.
 
 use std::os::unix::net::UnixDatagram;
 use std::time::{Duration, Instant};
