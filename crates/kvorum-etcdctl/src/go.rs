@@ -4,6 +4,7 @@ use std::num::{IntErrorKind, ParseIntError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use unicode_properties::{GeneralCategoryGroup, UnicodeGeneralCategory};
 
 /// Formats a duration like Go's `Duration.String`: `1m2.5s`, `3.004ms`.
 pub fn duration(duration: Duration) -> String {
@@ -57,9 +58,10 @@ pub fn quoted(bytes: &[u8]) -> String {
     text + "\""
 }
 
-/// Go and Rust print the same classes of characters. Rust escapes a combining mark only at the start of a string.
+/// Go's `unicode.IsPrint`: letters, marks, numbers, punctuation, symbols and the space of ASCII.
 fn is_printable(c: char) -> bool {
-    c.is_ascii() || format!(" {c}").escape_debug().nth(1) == Some(c)
+    use GeneralCategoryGroup::{Other, Separator};
+    c.is_ascii_graphic() || c == ' ' || !matches!(c.general_category_group(), Separator | Other)
 }
 
 /// Splits off a string in double quotes, with Go's escapes, or a raw string in backquotes.
