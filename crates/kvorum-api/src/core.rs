@@ -3,7 +3,6 @@
 pub mod access;
 pub mod conditions;
 pub mod delegation;
-mod entries;
 mod limits;
 pub mod member_list;
 pub mod peers;
@@ -288,7 +287,7 @@ impl Core {
             }
         }
         if result == Err(WriteError::Refused(Error::NoSpace)) && self.follows_with_full_disk() {
-            result = delegation::by_leader(self, command.clone().into(), caller, session, deadline).await;
+            result = delegation::by_leader(self, command.clone(), caller, session, deadline).await;
         }
         if !matches!(result, Ok(_) | Err(WriteError::Refused(_))) {
             self.metrics.proposals_failed.add_one();

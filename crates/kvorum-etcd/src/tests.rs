@@ -27,7 +27,7 @@ fn apply(machine: &mut Machine, command: Command) {
         origin: Origin::default(),
         session: None,
         caller: None,
-        content: command.into(),
+        command,
     };
     let (index, payload) = (machine.applied().1 + 1, Payload::Command(envelope.encode()));
     machine

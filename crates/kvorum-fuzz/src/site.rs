@@ -1,6 +1,6 @@
 //! What sites send each other and their clients, and the orders and steps that follow from it.
 
-use kvorum_model::{Command, Content, LogEntry, Origin, PutRequest, Setting};
+use kvorum_model::{Command, LogEntry, Origin, PutRequest, Setting};
 use kvorum_mvcc::follow::{Provenance, SiteStep, Step};
 use kvorum_mvcc::site::{Call, Card, Feed, Order, Page, Position, Progress, Reign, Seal, Wish};
 use kvorum_mvcc::{Author, FEATURE_LEVEL, MemStore, Options, StateMachine, Store};
@@ -53,8 +53,8 @@ const WISH: Wish = Wish {
 
 type Machine = StateMachine<MemStore>;
 
-fn commit(machine: &mut Machine, content: Content) {
-    apply(machine, &LogEntry::new(Origin::default(), content).encode());
+fn commit(machine: &mut Machine, command: Command) {
+    apply(machine, &LogEntry::new(Origin::default(), command).encode());
 }
 
 fn step(machine: &mut Machine, step: Step) {
@@ -65,7 +65,7 @@ fn step(machine: &mut Machine, step: Step) {
         .map_or(0, |following| following.sequence);
     commit(
         machine,
-        Content::StandbyPart(step.parts(sequence, usize::MAX).remove(0)),
+        Command::StandbyPart(step.parts(sequence, usize::MAX).remove(0)),
     );
 }
 
@@ -75,10 +75,10 @@ fn cluster(uuid: u128) -> Machine {
         uuid,
         election_timeout_ms: 1000,
     };
-    commit(&mut machine, name.into());
+    commit(&mut machine, name);
     commit(
         &mut machine,
-        Command::ClusterSetting(Setting::FeatureLevel(FEATURE_LEVEL)).into(),
+        Command::ClusterSetting(Setting::FeatureLevel(FEATURE_LEVEL)),
     );
     machine
 }
@@ -104,7 +104,7 @@ fn source() -> Machine {
         value: "value".into(),
         ..PutRequest::default()
     };
-    commit(&mut machine, Command::Put(put).into());
+    commit(&mut machine, Command::Put(put));
     machine
 }
 

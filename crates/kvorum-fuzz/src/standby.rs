@@ -1,7 +1,7 @@
 //! What a standby reads about its source, and its steps as the state machine reads and applies them.
 
 use kvorum_follow::fuzzing;
-use kvorum_model::{Content, Event, EventKind, KeyValue, LogEntry, Origin, Secret};
+use kvorum_model::{Command, Event, EventKind, KeyValue, LogEntry, Origin, Secret};
 use kvorum_mvcc::exchange::{Account, Accounts};
 use kvorum_mvcc::follow::{Following, Step};
 use kvorum_mvcc::{Founding, MemStore, Options, StateMachine, Store};
@@ -107,7 +107,7 @@ fn check(input: &[u8]) -> bool {
     machine.found(&founding).unwrap();
     let results = apply(
         &mut machine,
-        &LogEntry::new(Origin::default(), Content::StandbyPart(input.to_vec().into())).encode(),
+        &LogEntry::new(Origin::default(), Command::StandbyPart(input.to_vec().into())).encode(),
     );
     machine.store().flush().unwrap();
     let opened = StateMachine::open(machine.store().crash(), Options::default()).unwrap();

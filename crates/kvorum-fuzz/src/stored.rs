@@ -9,8 +9,8 @@ use std::sync::LazyLock;
 use bytes::Bytes;
 use crc32c::{crc32c, crc32c_append};
 use kvorum_model::{
-    AgreedSources, ClusterSize, Command, CommandLimits, Content, Error, KeyRange, LogEntry, Note,
-    RangeRequest, Reply, Secret, Setting,
+    AgreedSources, ClusterSize, Command, CommandLimits, Error, KeyRange, LogEntry, RangeRequest, Reply,
+    Secret, Setting,
 };
 use kvorum_mvcc::{
     ApplyEntry, Batch, FRAME_HEADER_BYTES, LsmStore, MemStore, Options, Payload, SnapshotSink, StateMachine,
@@ -106,7 +106,7 @@ pub(crate) fn entry_examples() -> Vec<Vec<u8>> {
     let first = LogEntry::decode(examples[0].clone().into()).unwrap();
     let later = later.map(|command| {
         LogEntry {
-            content: command.into(),
+            command,
             ..first.clone()
         }
         .encode()
@@ -121,17 +121,17 @@ pub(crate) fn entry_examples() -> Vec<Vec<u8>> {
         changes: 2,
         by_member: [("b".to_owned(), "a".to_owned())].into(),
     };
-    for content in [
-        Content::Note(Note::Size(size)),
-        Content::Note(Note::StandbyOf(sources)),
-        Content::Note(Note::Quotas(kvorum_model::Quotas {
+    for command in [
+        Command::ClusterSetting(Setting::Size(size)),
+        Command::ClusterSetting(Setting::StandbyOf(sources)),
+        Command::ClusterSetting(Setting::Quotas(kvorum_model::Quotas {
             changes: 1,
             quota_bytes: Some(5 << 30),
             soft_quota_bytes: 4 << 30,
         })),
-        Content::WallClock { unix_ms: 1 << 40 },
+        Command::WallClock { unix_ms: 1 << 40 },
     ] {
-        examples.push(LogEntry::new(first.origin, content).encode().to_vec());
+        examples.push(LogEntry::new(first.origin, command).encode().to_vec());
     }
     examples
 }
@@ -150,7 +150,7 @@ fn entry(input: &[u8]) -> bool {
     let _ = (
         LogEntry::peek_time(input),
         LogEntry::peek_origin(input),
-        LogEntry::peek_content(input),
+        LogEntry::peek_command(input),
         LogEntry::peek_put_key(input),
     );
     let Ok(envelope) = LogEntry::decode(Bytes::copy_from_slice(input)) else {
@@ -160,10 +160,7 @@ fn entry(input: &[u8]) -> bool {
     assert_eq!(encoded.len(), envelope.encoded_len());
     assert_eq!(LogEntry::peek_time(input), Ok(envelope.time_ms));
     assert_eq!(LogEntry::decode(encoded).as_ref(), Ok(&envelope));
-    envelope
-        .content
-        .command()
-        .is_none_or(|command| command.validate(&CommandLimits::default()).is_ok())
+    envelope.command.validate(&CommandLimits::default()).is_ok()
 }
 
 fn reply_examples() -> Vec<Vec<u8>> {

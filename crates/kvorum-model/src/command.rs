@@ -1,6 +1,9 @@
 //! What travels through the log, and what comes back from applying it.
 
+use bytes::Bytes;
+
 use crate::auth::{AuthCommand, Secret};
+use crate::setting::Setting;
 use crate::types::{
     DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse, Revision, TxnRequest, TxnResponse,
 };
@@ -25,7 +28,7 @@ pub struct SessionRef {
     pub seq: u64,
 }
 
-/// Something that changes replicated state. This enum is closed: a new kind of entry is a variant of [`crate::Content`].
+/// What an entry of the log does to the replicated state.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Command {
     /// Write one key.
@@ -112,6 +115,13 @@ pub enum Command {
         /// The new member.
         member: u64,
     },
+    /// A part of a standby's step. Only the state machine reads these bytes.
+    StandbyPart(Bytes),
+    /// Relates cluster time to the leader's wall clock.
+    WallClock {
+        /// The wall clock at the entry's time.
+        unix_ms: u64,
+    },
 }
 
 /// What a leader that lets a lease run out had before it. A command with another term's proof, or about a lease that
@@ -142,18 +152,6 @@ pub enum Alarm {
     NoSpace,
     /// A member's data is damaged: nothing is written or read.
     Corrupt,
-}
-
-/// A setting that all members must agree on. This enum is closed: further kinds are [`crate::Note`]s.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Setting {
-    /// Longest key in bytes.
-    KeyBytesMax(u64),
-    /// How much history automatic compaction keeps, in ms; 0: all of it.
-    HistoryMs(u64),
-    /// The feature level of replicated behaviour. It never falls: a lower one changes nothing. Members that cannot run it
-    /// stop at this entry.
-    FeatureLevel(u32),
 }
 
 /// What the cluster knows of a member.
@@ -206,6 +204,17 @@ pub enum Reply {
 }
 
 impl Command {
+    /// The feature level that the cluster must have before this is proposed, because it would stop an older member.
+    #[inline]
+    pub fn feature_level(&self) -> Option<u32> {
+        match self {
+            Command::ClusterSetting(setting) => setting.feature_level(),
+            Command::WallClock { .. } => Some(6),
+            // Only versions that read its parts can found a standby. The service for join tokens checks their level itself.
+            _ => None,
+        }
+    }
+
     /// Whether it can fill the store, and is refused when space is out.
     pub fn needs_space(&self) -> bool {
         match self {

@@ -11,6 +11,7 @@ mod entry;
 mod error;
 pub mod history;
 pub mod limits;
+mod setting;
 pub mod shell;
 mod types;
 pub mod units;
@@ -18,11 +19,10 @@ mod validate;
 
 pub use auth::{Access, AuthCommand, Caller, Permission, ROOT_ROLE, ROOT_USER, Secret};
 pub use codec::{DecodeError, SizedCommand};
-pub use command::{
-    Alarm, Command, LeaseProof, LeaseRemainder, MemberRecord, Origin, Reply, SessionRef, Setting,
-};
-pub use entry::{AgreedSources, ClusterSize, Content, LogEntry, Note, Quotas};
+pub use command::{Alarm, Command, LeaseProof, LeaseRemainder, MemberRecord, Origin, Reply, SessionRef};
+pub use entry::LogEntry;
 pub use error::{Error, ErrorKind};
+pub use setting::{AgreedSources, ClusterSize, Quotas, Setting};
 pub use types::{
     Compare, CompareResult, CompareTarget, DeleteRangeRequest, DeleteRangeResponse, Event, EventKind,
     KeyRange, KeyValue, PutRequest, PutResponse, RangeRequest, RangeResponse, RequestOp, ResponseOp,

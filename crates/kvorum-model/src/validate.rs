@@ -11,9 +11,10 @@ use std::ops::Bound;
 
 use crate::auth::{AuthCommand, Secret};
 use crate::codec::SizedCommand;
-use crate::command::{Command, Setting};
+use crate::command::Command;
 use crate::error::Error;
 use crate::limits;
+use crate::setting::Setting;
 use crate::types::{DeleteRangeRequest, KeyRange, PutRequest, RangeRequest, RequestOp, TxnRequest};
 
 /// What commands are held against; the defaults are those of [`limits`].
@@ -51,7 +52,7 @@ impl Command {
 impl SizedCommand<'_> {
     /// Like [`Command::validate`], without computing the length again.
     pub fn validate(self, limits: &CommandLimits) -> Result<(), Error> {
-        match self.command {
+        match self.command() {
             Command::Put(request) => check_put(request, limits)?,
             Command::DeleteRange(request) => check_delete(request, limits)?,
             Command::Txn(request) => request.validate(limits)?,
@@ -71,6 +72,8 @@ impl SizedCommand<'_> {
                 }
             }
             Command::Auth(command) => check_auth(command, limits)?,
+            // No client has asked for these, so the limit on requests does not apply.
+            Command::StandbyPart(_) | Command::ClusterSetting(Setting::StandbyOf(_)) => return Ok(()),
             _ => {}
         }
         if self.encoded_len() > limits.request_bytes_max {
@@ -364,6 +367,7 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
+    use crate::setting::Setting;
     use crate::types::{Compare, CompareResult, CompareTarget};
 
     fn bytes(text: &str) -> Bytes {

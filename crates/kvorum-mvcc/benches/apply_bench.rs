@@ -66,7 +66,7 @@ fn entry(index: u64, keys: u64) -> ApplyEntry {
         origin,
         session: None,
         caller: None,
-        content: command.into(),
+        command,
     };
     ApplyEntry {
         index,

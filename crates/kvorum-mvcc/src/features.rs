@@ -13,7 +13,7 @@
 //! `ClusterState::has` where the behaviours differ, and keep the old behaviour. It can go when no release runs it any
 //! more. Values in `kvorum_model::limits` that decide what an entry does are behaviour, too.
 //!
-//! Formats have their levels beside them: `Content::feature_level` for entries, `kvorum_store::lsm` for files.
+//! Formats have their levels beside them: `Command::feature_level` for entries, `kvorum_store::lsm` for files.
 
 use kvorum_model::{Command, Setting};
 

@@ -13,7 +13,6 @@ use kvorum_model::{Error, Secret, limits};
 use kvorum_store::{StoreError, View};
 
 use crate::layout::{META, corrupt};
-use crate::notes::Notes;
 use crate::records::{Fields, Write, id_key, prefixed};
 
 const JOIN_TOKEN: u8 = b'j';
@@ -33,9 +32,6 @@ pub struct JoinToken {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct JoinTokens {
     tokens: BTreeMap<u64, JoinToken>,
-    /// Only for `ClusterState::notes`. That released struct can get no field, and this is its only part with private ones
-    /// (ADR 23).
-    pub(crate) notes: Notes,
 }
 
 impl JoinTokens {
@@ -111,10 +107,7 @@ impl JoinTokens {
             let id = key[2..].try_into().map_err(|_| corrupt("a join token's key"))?;
             tokens.insert(u64::from_be_bytes(id), JoinToken::decode(&record)?);
         }
-        Ok(JoinTokens {
-            tokens,
-            ..JoinTokens::default()
-        })
+        Ok(JoinTokens { tokens })
     }
 }
 

@@ -27,13 +27,13 @@ mod keys;
 mod layout;
 mod leases;
 mod machine;
-mod notes;
 mod outcome;
 mod read;
 mod records;
 mod retention;
 mod samples;
 mod sessions;
+mod settings;
 pub mod site;
 mod snapshot;
 mod state;
@@ -59,7 +59,6 @@ pub use machine::{
     Applied, ApplyEntry, ApplyOutcome, AwaitSpace, Fatal, Founding, Maintenance, MemoryLimit, OpenError,
     Options, Payload, RevisionEvents, SkipEntry, StateMachine, Unread, WorkTally,
 };
-pub use notes::Notes;
 pub use read::{
     HistoryPage, KeyspaceHash, Listing, Measure, Page, ReadError, ReadView, Reader, Reserve, Scan, Values,
     Wanted,

@@ -8,7 +8,7 @@
 //! m x | id → nothing: a member that is gone and never comes back
 //! m a | alarm | member → nothing: an alarm that stands
 //! m j | id → a join token
-//! m o | kind → a note
+//! m o | kind → the size, the sources of a standby, or the quotas (see `settings`)
 //! m f, m p, m q → the state of a standby (see `follow`)
 //! m i, m k → the chain of a site (see `site::chain`)
 //! m h → samples of time and revision
@@ -21,7 +21,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use kvorum_model::{Alarm, Command, Content, MemberRecord, Revision, limits};
+use kvorum_model::{AgreedSources, Alarm, ClusterSize, Command, MemberRecord, Quotas, Revision, limits};
 use kvorum_store::{StoreError, View};
 
 use crate::features::{
@@ -29,7 +29,6 @@ use crate::features::{
 };
 use crate::join_tokens::JoinTokens;
 use crate::layout::{META, corrupt};
-use crate::notes::Notes;
 use crate::records::{Fields, Write, id_key, prefixed};
 
 /// The newest format of the store that this version writes and reads.
@@ -170,9 +169,15 @@ pub struct ClusterState {
     pub feature_level: u32,
     /// The tokens with which new members join.
     pub join_tokens: JoinTokens,
+    /// The size of a cluster with `--discover`, if it was set at feature level 7 or later. Reserved IDs hold earlier ones.
+    pub size: Option<ClusterSize>,
+    /// The values of `--standby-of` under which a site has learned the addresses of its primary.
+    pub standby_of: Option<AgreedSources>,
+    /// The limits on the size of the store, if an operator has set any.
+    pub quotas: Option<Quotas>,
 }
 
-/// Settings of the whole cluster, by `ClusterSetting`.
+/// The settings that every cluster has from its founding on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Settings {
     /// Longest key in bytes.
@@ -202,23 +207,17 @@ impl Default for ClusterState {
             alarms: BTreeSet::new(),
             feature_level: FIRST_LEVEL,
             join_tokens: JoinTokens::default(),
+            size: None,
+            standby_of: None,
+            quotas: None,
         }
     }
 }
 
 impl ClusterState {
-    /// The settings of the cluster beyond [`ClusterState::settings`].
-    pub fn notes(&self) -> &Notes {
-        &self.join_tokens.notes
-    }
-
-    pub(crate) fn notes_mut(&mut self) -> &mut Notes {
-        &mut self.join_tokens.notes
-    }
-
-    /// Whether all members can read an entry of this kind. Before that it must not be proposed: it would stop an older member.
-    pub fn can_read(&self, content: &Content) -> bool {
-        self.has(content.feature_level())
+    /// Whether all members can read a command. Before that it must not be proposed.
+    pub fn can_read(&self, command: &Command) -> bool {
+        command.feature_level().is_none_or(|level| self.has(level))
     }
 
     /// The record of everything but the members.
@@ -276,7 +275,7 @@ impl ClusterState {
             cluster.alarms.insert(read_alarm_key(&key)?);
         }
         cluster.join_tokens = JoinTokens::load(view)?;
-        *cluster.notes_mut() = Notes::load(view)?;
+        cluster.load_settings(view)?;
         Ok(cluster)
     }
 
@@ -295,7 +294,7 @@ impl ClusterState {
         self.put_member(&member, writes);
     }
 
-    /// The writes after which the store knows no member, none that was removed, no alarm, no join token and no note about members.
+    /// The writes after which the store knows no member, none that was removed, no alarm, no join token and no setting about members.
     pub(crate) fn forget(&self) -> Vec<Write> {
         let members = self.members.keys().map(|id| id_key(MEMBER, *id));
         let removed = self.removed.iter().map(|id| id_key(REMOVED, *id));
@@ -307,7 +306,7 @@ impl ClusterState {
             .chain(removed)
             .chain(alarms)
             .chain(self.join_tokens.keys())
-            .chain(self.notes().erased_keys())
+            .chain(self.member_setting_keys())
             .map(|key| (key, None))
             .collect()
     }

@@ -10,7 +10,7 @@
 mod budget;
 
 use bytes::Bytes;
-use kvorum_model::{Command, Content, LogEntry, Origin};
+use kvorum_model::{Command, LogEntry, Origin};
 use kvorum_mvcc::{ReadView, Store, deletion_size};
 use kvorum_raft::Micros;
 use rustc_hash::FxHashMap;
@@ -208,10 +208,7 @@ impl Node {
 
 fn decode(encoded: &Bytes) -> Option<(Origin, Command)> {
     let entry = LogEntry::decode(encoded.clone()).ok()?;
-    match entry.content {
-        Content::Command(command) => Some((entry.origin, command)),
-        _ => None,
-    }
+    Some((entry.origin, entry.command))
 }
 
 /// The disk space for the deletions of a command, unless it deletes a range.

@@ -2,7 +2,7 @@
 //! a replacement once it is in sync.
 
 use kvorum_model::limits::KEY_BYTES_MAX;
-use kvorum_model::{Command, Content, LogEntry, MemberRecord, Origin, Setting};
+use kvorum_model::{Command, LogEntry, MemberRecord, Origin, Setting};
 use kvorum_raft::{Index, MemberChange, MemberId, Micros, Raft, RefuseReason, Token};
 use rustc_hash::FxHashMap;
 
@@ -303,7 +303,7 @@ impl Node {
         let token = self.next_token();
         self.membership.pending.insert(token, pending);
         let bytes = command
-            .map(|command| self.internal_entry(context, command.into()))
+            .map(|command| self.internal_entry(context, command))
             .unwrap_or_default();
         self.step_raft(
             context,
@@ -507,11 +507,11 @@ impl Node {
     }
 
     /// Proposes entries of this member's own, in order.
-    pub(crate) fn propose_internal(&mut self, context: &mut Context<'_>, entries: Vec<impl Into<Content>>) {
+    pub(crate) fn propose_internal(&mut self, context: &mut Context<'_>, commands: Vec<Command>) {
         let deadline = context.now + self.options.raft.election_timeout;
-        let proposals = entries.into_iter().map(|content| crate::interface::Proposal {
+        let proposals = commands.into_iter().map(|command| crate::interface::Proposal {
             seq: Node::INTERNAL | self.next_token(),
-            command: self.internal_entry(context, content.into()),
+            command: self.internal_entry(context, command),
             deadline,
         });
         let mut proposals = proposals.collect();
@@ -529,10 +529,10 @@ impl Node {
     }
 
     /// An entry of this member's own.
-    fn internal_entry(&self, context: &Context<'_>, content: Content) -> bytes::Bytes {
+    fn internal_entry(&self, context: &Context<'_>, command: Command) -> bytes::Bytes {
         LogEntry {
             time_ms: self.clock.time_ms(context.now),
-            ..LogEntry::new(self.internal_origin(), content)
+            ..LogEntry::new(self.internal_origin(), command)
         }
         .encode()
     }

@@ -97,14 +97,13 @@ pub fn sole_voter_write_at(raft: &Raft, unix_ms: u64) -> Write {
         },
         session: None,
         caller: None,
-        content: Command::Batch(
+        command: Command::Batch(
             others()
                 .map(Command::RemoveMember)
                 .chain(readmission)
                 .chain([record_forcing(id, index)])
                 .collect(),
-        )
-        .into(),
+        ),
     };
     let context = removal.encode();
     let entry = Entry {

@@ -8,7 +8,7 @@
 //! ff 55 53 | the same 40 bits                                                           that cluster is a copy of this one
 //! ```
 //!
-//! This form is only for facts that cannot wait for a feature level. Any other fact is a [`kvorum_model::Note`].
+//! This form is only for facts that cannot wait for a feature level. Any other fact is a [`kvorum_model::Setting`].
 
 use std::ops::Range;
 

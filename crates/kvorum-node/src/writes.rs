@@ -12,7 +12,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use kvorum_model::{Command, Content, LogEntry};
+use kvorum_model::{Command, LogEntry};
 use kvorum_raft::{Index, MemberId, Micros, RefuseReason, Term, Token};
 use rustc_hash::{FxHashMap, FxHashSet};
 
@@ -260,7 +260,7 @@ impl Node {
         {
             let proposal = Proposal {
                 seq: Node::INTERNAL | self.next_token(),
-                command: LogEntry::new(self.internal_origin(), Content::WallClock { unix_ms: wall_ms })
+                command: LogEntry::new(self.internal_origin(), Command::WallClock { unix_ms: wall_ms })
                     .encode(),
                 deadline: now,
             };
@@ -542,13 +542,12 @@ fn stamped(command: Bytes, time_ms: u64) -> Bytes {
 /// often than members do, so a lasting overload would starve these entries. The wall clock only accompanies others.
 fn is_upkeep(command: &Bytes) -> bool {
     LogEntry::decode(command.clone()).is_ok_and(|entry| {
-        entry.origin.seq & Node::INTERNAL != 0 && !matches!(entry.content, Content::WallClock { .. })
+        entry.origin.seq & Node::INTERNAL != 0 && !matches!(entry.command, Command::WallClock { .. })
     })
 }
 
 fn needs_space(command: &Bytes) -> bool {
-    LogEntry::decode(command.clone())
-        .is_ok_and(|entry| entry.content.command().is_some_and(Command::needs_space))
+    LogEntry::decode(command.clone()).is_ok_and(|entry| entry.command.needs_space())
 }
 
 #[cfg(test)]

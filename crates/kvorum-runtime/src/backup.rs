@@ -16,7 +16,7 @@ use kvorum_backup::{
     ForeignBackup, Frames, Key, Lineage, Location, Mark, Member, Membership, Options, Point, Standing,
     Status, Writer,
 };
-use kvorum_model::{Content, LogEntry};
+use kvorum_model::{Command, LogEntry};
 use kvorum_mvcc::follow::preview;
 use kvorum_mvcc::{LsmStore, ReadView, Reader, StoreError, TermMark};
 use kvorum_node::LogReader;
@@ -222,9 +222,9 @@ pub(crate) fn point_of(view: &ReadView<LsmStore>) -> Result<Point, StoreError> {
 }
 
 /// `None` for Raft's own entries, and for a malformed one, which the applier reports.
-pub(crate) fn content_of(entry: &Entry) -> Option<Content> {
+pub(crate) fn command_of(entry: &Entry) -> Option<Command> {
     match entry.kind {
-        EntryKind::Command => Some(LogEntry::decode(entry.data.clone()).ok()?.content),
+        EntryKind::Command => Some(LogEntry::decode(entry.data.clone()).ok()?.command),
         EntryKind::Config | EntryKind::Noop => None,
     }
 }
@@ -287,7 +287,7 @@ impl Member for Backed {
     }
 
     fn is_heartbeat(&self, entry: &Entry) -> bool {
-        matches!(content_of(entry), Some(Content::StandbyPart(part)) if preview::is_heartbeat(&part))
+        matches!(command_of(entry), Some(Command::StandbyPart(part)) if preview::is_heartbeat(&part))
     }
 
     fn is_log_full(&self) -> bool {

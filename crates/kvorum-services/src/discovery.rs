@@ -40,7 +40,7 @@ async fn resize(core: &Core, request: Request<ResizeRequest>) -> Result<ResizeRe
     let wanted = wanted.map_err(|status| Outcome::NotApplied.mark(status))?;
     let (_, cluster) = core.membership();
     if size != 0 && Size::of(&cluster).map(Size::get) != Some(size) {
-        let applied = core.write_entry(&context, Size::set(&cluster, size)).await?;
+        let applied = core.write(&context, Size::set(&cluster, size)).await?;
         applied.result.map_err(|error| refused(&error))?;
         tracing::info!(size, "set the size of the cluster");
     }

@@ -11,8 +11,8 @@ use std::path::Path;
 
 use bytes::Bytes;
 use kvorum_model::{
-    AuthCommand, Caller, Command, Content, KeyRange, LogEntry, Origin, PutRequest, ROOT_ROLE, ROOT_USER,
-    RangeRequest, Secret, Setting,
+    AuthCommand, Caller, Command, KeyRange, LogEntry, Origin, PutRequest, ROOT_ROLE, ROOT_USER, RangeRequest,
+    Secret, Setting,
 };
 use kvorum_mvcc::{ApplyEntry, FEATURE_LEVEL, LsmStore, Options, Payload, StateMachine};
 use kvorum_raft::{Effect, Input, Raft, Restored, founders_entry};
@@ -95,7 +95,7 @@ fn put(index: u64, caller: Option<&Caller>) -> Bytes {
         origin,
         session: None,
         caller: caller.cloned(),
-        content: command.into(),
+        command,
     }
     .encode()
 }
@@ -144,7 +144,7 @@ fn enable_authentication(machine: &mut StateMachine<LsmStore>) -> Result<(), Fai
     commands.push(Command::Auth(AuthCommand::Enable));
 
     for (index, command) in (1..).zip(commands) {
-        let entry = LogEntry::new(Origin::default(), Content::Command(command));
+        let entry = LogEntry::new(Origin::default(), command);
         let payload = Payload::Command(entry.encode());
         let outcome = machine.apply(&[ApplyEntry {
             index,

@@ -320,7 +320,7 @@ impl Process {
                     origin,
                     session,
                     caller: None,
-                    content: command.into(),
+                    command,
                 }
                 .encode();
                 self.writes.insert(seq, caller);

@@ -204,9 +204,9 @@ pub(super) struct Target {
     #[serde(skip_serializing_if = "Option::is_none")]
     key_bytes_max: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) quota_bytes: Option<u64>,
+    quota_bytes: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) soft_quota_bytes: Option<u64>,
+    soft_quota_bytes: Option<u64>,
 }
 
 fn is_zero(number: &usize) -> bool {
@@ -335,6 +335,10 @@ impl Target {
             Command::DeleteJoinToken(id) => self.join_token = Some(*id),
             Command::ClusterSetting(Setting::HistoryMs(ms)) => self.history_ms = Some(*ms),
             Command::ClusterSetting(Setting::KeyBytesMax(bytes)) => self.key_bytes_max = Some(*bytes),
+            Command::ClusterSetting(Setting::Quotas(quotas)) => {
+                self.quota_bytes = quotas.quota_bytes;
+                self.soft_quota_bytes = Some(quotas.soft_quota_bytes);
+            }
             Command::CreateJoinToken { .. }
             | Command::UseJoinToken { .. }
             | Command::Register
@@ -343,7 +347,9 @@ impl Target {
             | Command::PublishMember(_)
             | Command::AddMember(_)
             | Command::RemoveMember(_)
-            | Command::ClusterSetting(Setting::FeatureLevel(_))
+            | Command::ClusterSetting(Setting::FeatureLevel(_) | Setting::Size(_) | Setting::StandbyOf(_))
+            | Command::StandbyPart(_)
+            | Command::WallClock { .. }
             | Command::Batch(_)
             | Command::LeaseCheckpoint { .. } => {}
         }

@@ -102,15 +102,6 @@ impl RequestAudit {
         }
     }
 
-    /// Records the quotas that a change asks for. The released [`Subject`] has no variant for them.
-    pub(crate) fn sets_quotas(&self, quotas: kvorum_model::Quotas) {
-        if let Some(entry) = &self.0 {
-            let mut notes = entry.notes();
-            notes.target.quota_bytes = quotas.quota_bytes;
-            notes.target.soft_quota_bytes = Some(quotas.soft_quota_bytes);
-        }
-    }
-
     /// Records that this member has checked the login alone, for calls about the state of members.
     pub(crate) fn status_only(&self) {
         if let Some(entry) = &self.0 {
@@ -167,20 +158,6 @@ impl RequestAudit {
 
     /// Records the result of a write.
     pub(crate) fn wrote(&self, command: &Command, result: &Result<Applied, WriteError>) {
-        if self.0.is_some() {
-            self.changed(Subject::Command(command), result);
-        }
-    }
-
-    /// Records a write that cleans up after a request has ended. A request that is not answered yet keeps its own error.
-    pub(crate) fn cleaned_up(&self, command: &Command, result: &Result<Applied, WriteError>) {
-        if self.0.as_ref().is_some_and(|entry| entry.notes().is_answered) {
-            self.wrote(command, result);
-        }
-    }
-
-    /// Records the result of an entry about `subject`.
-    pub(crate) fn changed(&self, subject: Subject<'_>, result: &Result<Applied, WriteError>) {
         let Some(entry) = &self.0 else { return };
         let (is_answered, is_anonymous) = {
             let notes = entry.notes();
@@ -196,10 +173,17 @@ impl RequestAudit {
             Err(error) => (Some(Refusal::new(Outcome::Failed, error)), None),
         };
         let subject = match is_answered {
-            true => subject,
+            true => Subject::Command(command),
             false => Subject::Nothing,
         };
         self.step(subject, true, || refusal, revision);
+    }
+
+    /// Records a write that cleans up after a request has ended. A request that is not answered yet keeps its own error.
+    pub(crate) fn cleaned_up(&self, command: &Command, result: &Result<Applied, WriteError>) {
+        if self.0.as_ref().is_some_and(|entry| entry.notes().is_answered) {
+            self.wrote(command, result);
+        }
     }
 
     /// Records the error of an in-process gRPC call, such as a call made by the JSON gateway. The error is captured

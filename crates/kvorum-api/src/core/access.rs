@@ -512,12 +512,6 @@ impl Core {
         }
         .map(|Passed(caller)| caller)
     }
-
-    /// The caller to attach to an administrator's entry. It is anonymous while authentication is off: see [`caller_while_off`].
-    pub(crate) async fn permit_admin(&self, context: &Context) -> Result<Caller, Error> {
-        let Passed(caller) = self.check(context, AuthState::check_admin).await?;
-        Ok(caller.unwrap_or_default())
-    }
 }
 
 /// The user of a watch that begins while authentication is off, for when it is enabled. That user may not exist yet.

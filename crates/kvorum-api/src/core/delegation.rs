@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use kvorum_model::{Caller, Content, Error, LogEntry, Origin, Reply, SessionRef};
+use kvorum_model::{Caller, Command, Error, LogEntry, Origin, Reply, SessionRef};
 use kvorum_mvcc::Applied;
 use kvorum_proto::Outcome;
 use kvorum_proto::kvorum::v1::{PeerWriteRequest, PeerWriteResponse};
@@ -21,7 +21,7 @@ use crate::replica::handle::{ReplicaHandle, WriteError};
 /// - `LeaderLost` if the call to the leader fails in any other way. The write may have been applied.
 pub(crate) async fn by_leader(
     core: &Core,
-    content: Content,
+    command: Command,
     caller: Option<Caller>,
     session: Option<SessionRef>,
     deadline: Instant,
@@ -32,7 +32,7 @@ pub(crate) async fn by_leader(
         origin,
         session,
         caller,
-        content,
+        command,
     };
     let left = deadline.saturating_duration_since(Instant::now());
     if left.is_zero() || is_caller_gone() {
@@ -79,7 +79,7 @@ pub async fn for_member(
     let entry = LogEntry::decode(request.envelope)
         .map_err(|error| Outcome::NotApplied.mark(Status::invalid_argument(error.to_string())))?;
     let deadline = handle.deadline(Some(Duration::from_millis(request.timeout_ms.into())));
-    let written = handle.write_entry(entry.content, entry.caller, entry.session, deadline);
+    let written = handle.write(entry.command, entry.caller, entry.session, deadline);
     let applied = written.await?;
     let mut result = Vec::new();
     Reply::encode_result(&applied.result, &mut result);

@@ -8,7 +8,7 @@ use crate::space::advice::{fullness, holding, share_of};
 impl Conditions {
     /// The limits on this member's store, and its size.
     pub fn quota_status(&self) -> pb::QuotaStatus {
-        let quotas = self.handle.state().cluster().notes().quotas();
+        let quotas = self.handle.state().cluster().quotas.unwrap_or_default();
         pb::QuotaStatus {
             cluster_quota_bytes: quotas.quota_bytes,
             member_quota_bytes: self.quota.bytes as u64,

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, RwLock};
 use std::time::{Duration, Instant};
 
-use kvorum_model::{Caller, Command, CommandLimits, Content, LogEntry, Origin, SessionRef, SizedCommand};
+use kvorum_model::{Caller, Command, CommandLimits, Origin, SessionRef, SizedCommand};
 use kvorum_mvcc::{Applied, AuthChange, Unread};
 use kvorum_node::{AdminError, AdminReply, AdminRequest, LeaseAnswer, LeaseAsk, NodeStatus, Readiness};
 use kvorum_proto::Outcome;
@@ -628,6 +628,11 @@ impl ReplicaHandle {
         unread: &mut Option<Box<Unread>>,
     ) -> Result<Applied, WriteError> {
         command.validate(limits).map_err(WriteError::Refused)?;
+        // Most commands have no level, and need no view of the state.
+        if command.command().feature_level().is_some() && !self.state().cluster().can_read(command.command())
+        {
+            return Err(WriteError::Refused(kvorum_model::Error::FeatureLevelTooLow));
+        }
         let wait =
             self.0
                 .pending
@@ -663,54 +668,8 @@ impl ReplicaHandle {
     /// # Errors
     /// As [`Self::write`].
     pub async fn follow(&self, part: &[u8], deadline: Instant) -> Result<Applied, WriteError> {
-        let content = Content::StandbyPart(part.to_vec().into());
-        self.write_entry(content, None, None, deadline).await
-    }
-
-    /// Like [`Self::write`], for any kind of entry. Refuses one that the cluster's feature level does not allow yet.
-    pub async fn write_entry(
-        &self,
-        content: Content,
-        caller: Option<Caller>,
-        session: Option<SessionRef>,
-        deadline: Instant,
-    ) -> Result<Applied, WriteError> {
-        if let Content::Command(command) = content {
-            return self.write(command, caller, session, deadline).await;
-        }
-        if !self.state().cluster().can_read(&content) {
-            return Err(WriteError::Refused(kvorum_model::Error::FeatureLevelTooLow));
-        }
-        let Shared {
-            pending,
-            identity,
-            submit,
-            ..
-        } = &*self.0;
-        let wait = pending.register(Kind::Write, deadline, WriteError::Overloaded, WriteError::Stopped)?;
-        let origin = Origin {
-            member: identity.member_id,
-            boot: identity.boot,
-            seq: wait.id(),
-        };
-        let entry = LogEntry {
-            session,
-            caller,
-            ..LogEntry::new(origin, content)
-        };
-        let write = Write {
-            seq: origin.seq,
-            command: entry.encode(),
-            deadline: earlier(deadline),
-        };
-        if let Err(Full) = submit.write(write) {
-            wait.discard();
-            return Err(WriteError::Overloaded);
-        }
-        match wait.await {
-            Answer::Write(result) => result,
-            _ => unreachable!("only the answer to a command has records"),
-        }
+        let command = Command::StandbyPart(part.to_vec().into());
+        self.write(command, None, None, deadline).await
     }
 
     /// Whether this cluster copies another one, or has a role among sites.

@@ -967,7 +967,7 @@ mod tests {
             origin: Origin::default(),
             session: None,
             caller: None,
-            content: command.into(),
+            command,
         };
         let index = machine.applied().1 + 1;
         let payload = Payload::Command(envelope.encode());

@@ -255,12 +255,12 @@ impl Directory {
             )?;
             let Some(translated) = translated else { continue };
             // Unlike the state machine, etcd keeps leases and their keys during this alarm.
-            if matches!(translated.content.command(), Some(Command::LeaseRevoke { .. }))
+            if matches!(translated.command, Command::LeaseRevoke { .. })
                 && machine.cluster().has_alarm(Alarm::Corrupt)
             {
                 continue;
             }
-            let key_bytes = translated.content.command().map_or(0, requests::key_bytes);
+            let key_bytes = requests::key_bytes(&translated.command);
             converted.key_bytes = converted.key_bytes.max(key_bytes);
             let payload = Payload::Command(translated.encode());
             let (term, applied) = machine.applied();

@@ -140,7 +140,7 @@ pub(super) fn translate(
         origin: Origin::default(),
         session: None,
         caller,
-        content: command.into(),
+        command,
     }))
 }
 

@@ -9,7 +9,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
-use kvorum_model::{Content, Event, EventKind, KeyValue, LogEntry, Origin};
+use kvorum_model::{Command, Event, EventKind, KeyValue, LogEntry, Origin};
 use kvorum_mvcc::{ApplyEntry, Founding, MemStore, Options, Payload, StateMachine};
 use kvorum_testkit::Random;
 
@@ -51,7 +51,7 @@ impl World {
             index: machine.applied().1 + 1,
             term: 1,
             payload: Payload::Command(
-                LogEntry::new(Origin::default(), Content::StandbyPart(part.to_vec().into())).encode(),
+                LogEntry::new(Origin::default(), Command::StandbyPart(part.to_vec().into())).encode(),
             ),
         };
         machine.apply(&[entry]).unwrap().replies[0].result.is_ok()

@@ -9,7 +9,7 @@
 use std::path::Path;
 
 use kvorum_api::replica::handle::ReplicaHandle;
-use kvorum_model::{AgreedSources, Content, Note};
+use kvorum_model::{AgreedSources, Command, Setting};
 use kvorum_mvcc::site::{Role, Site};
 use tokio::time::sleep;
 
@@ -49,13 +49,10 @@ pub(super) async fn trust_when_agreed(handle: &ReplicaHandle, given: &[String], 
 }
 
 fn noted(handle: &ReplicaHandle) -> AgreedSources {
-    match handle.state().cluster().notes().get(Note::STANDBY_OF) {
-        Some(Note::StandbyOf(sources)) => sources.clone(),
-        _ => AgreedSources::default(),
-    }
+    handle.state().cluster().standby_of.clone().unwrap_or_default()
 }
 
-/// Returns when the cluster has noted this member's setting. The settings of former members leave the note on that occasion.
+/// Returns when the cluster has noted this member's setting. The settings of former members leave the list on that occasion.
 async fn note_agreement(handle: &ReplicaHandle, setting: &str) {
     let own_name = &handle.identity().name;
     loop {
@@ -74,8 +71,8 @@ async fn note_agreement(handle: &ReplicaHandle, setting: &str) {
         sources.changes = sources.changes.saturating_add(1);
 
         // The next round shows the outcome: another member's proposal may come first, or the upgrade may be unfinished.
-        let note = Content::Note(Note::StandbyOf(sources));
-        let _ = handle.write_entry(note, None, None, handle.deadline(None)).await;
+        let command = Command::ClusterSetting(Setting::StandbyOf(sources));
+        let _ = handle.write(command, None, None, handle.deadline(None)).await;
         sleep(PAUSE).await;
     }
 }

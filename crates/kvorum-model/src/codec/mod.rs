@@ -9,13 +9,13 @@
 mod auth;
 pub(crate) mod primitive;
 mod reply;
-pub(crate) mod request;
+mod request;
 
 use bytes::Bytes;
 
 use crate::auth::Caller;
 use crate::command::{Command, Origin, Reply, SessionRef};
-use crate::entry::{Content, LogEntry};
+use crate::entry::LogEntry;
 use crate::error::Error;
 use crate::limits;
 use primitive::{Counter, Reader, Sink};
@@ -98,7 +98,7 @@ fn put_header(
 /// visits the whole command.
 #[derive(Clone, Copy, Debug)]
 pub struct SizedCommand<'a> {
-    pub(crate) command: &'a Command,
+    command: &'a Command,
     encoded_len: usize,
 }
 
@@ -109,6 +109,11 @@ impl<'a> SizedCommand<'a> {
             command,
             encoded_len: command.encoded_len(),
         }
+    }
+
+    /// The command.
+    pub fn command(self) -> &'a Command {
+        self.command
     }
 
     /// The length of the encoded command in bytes, without the header of the entry.
@@ -141,14 +146,12 @@ impl LogEntry {
     /// Appends the entry's bytes.
     pub fn encode_into(&self, out: &mut Vec<u8>) {
         put_header(out, self.time_ms, self.origin, self.session, self.caller.as_ref());
-        self.content.write(out);
+        request::command(out, &self.command);
     }
 
     /// How many bytes [`LogEntry::encode`] makes.
     pub fn encoded_len(&self) -> usize {
-        let mut counter = Counter(header_len(self.session, self.caller.as_ref()));
-        self.content.write(&mut counter);
-        counter.0
+        header_len(self.session, self.caller.as_ref()) + self.command.encoded_len()
     }
 
     /// Reads an entry; keys and values share `bytes`.
@@ -166,14 +169,14 @@ impl LogEntry {
             let (auth_revision, user) = (reader.u64("the caller")?, reader.string("the caller")?);
             caller = Some(Caller { user, auth_revision });
         }
-        let content = Content::read(&mut reader)?;
+        let command = request::read_command(&mut reader)?;
         reader.finish()?;
         Ok(LogEntry {
             time_ms,
             origin,
             session,
             caller,
-            content,
+            command,
         })
     }
 
@@ -197,20 +200,20 @@ impl LogEntry {
         Ok(origin_at(encoded))
     }
 
-    /// The encoded content in an encoded entry: equal for equal requests, whoever sent them and when.
-    pub fn peek_content(encoded: &[u8]) -> Result<&[u8], DecodeError> {
+    /// The encoded command in an encoded entry: equal for equal requests, whoever sent them and when.
+    pub fn peek_command(encoded: &[u8]) -> Result<&[u8], DecodeError> {
         Ok(&encoded[body_at(encoded)?..])
     }
 
     /// The key in an encoded entry, if that is a put.
     pub fn peek_put_key(encoded: &[u8]) -> Option<&[u8]> {
-        request::peek_put_key(LogEntry::peek_content(encoded).ok()?)
+        request::peek_put_key(LogEntry::peek_command(encoded).ok()?)
     }
 
     /// What an encoded entry does, in a word or two for people.
     pub fn peek_kind(encoded: &[u8]) -> &'static str {
-        let tag = LogEntry::peek_content(encoded).ok().and_then(<[u8]>::first);
-        tag.map_or("unknown", |tag| Content::name(*tag))
+        let tag = LogEntry::peek_command(encoded).ok().and_then(<[u8]>::first);
+        tag.map_or("unknown", |tag| request::kind(*tag))
     }
 }
 

@@ -89,11 +89,6 @@ impl Reader {
         self.bytes.len() - self.at
     }
 
-    /// The next byte, which stays unread.
-    pub fn peek(&self) -> Option<u8> {
-        self.bytes.get(self.at).copied()
-    }
-
     /// Reads all that remains.
     pub fn rest(&mut self) -> Bytes {
         self.bytes.split_off(self.at)

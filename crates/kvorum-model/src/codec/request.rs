@@ -4,7 +4,8 @@ use super::DecodeError;
 use super::limits::{JOIN_TOKEN_HASH_BYTES, TXN_DEPTH_MAX};
 use super::primitive::{Reader, Sink};
 use crate::auth::Secret;
-use crate::command::{Alarm, Command, LeaseProof, LeaseRemainder, MemberRecord, Setting};
+use crate::command::{Alarm, Command, LeaseProof, LeaseRemainder, MemberRecord};
+use crate::setting::Setting;
 use crate::types::{
     Compare, CompareResult, CompareTarget, DeleteRangeRequest, KeyRange, PutRequest, RangeRequest, RequestOp,
     SortOrder, SortTarget, TxnRequest,
@@ -20,7 +21,7 @@ const CLUSTER_INIT: u8 = 7;
 const PUBLISH_MEMBER: u8 = 8;
 const ADD_MEMBER: u8 = 9;
 const REMOVE_MEMBER: u8 = 10;
-pub(crate) const CLUSTER_SETTING: u8 = 11;
+const CLUSTER_SETTING: u8 = 11;
 const BATCH: u8 = 12;
 const LEASE_GRANT: u8 = 13;
 const LEASE_REVOKE: u8 = 14;
@@ -31,10 +32,11 @@ const MOVE_MEMBER: u8 = 21;
 const CREATE_JOIN_TOKEN: u8 = 22;
 const DELETE_JOIN_TOKEN: u8 = 23;
 const USE_JOIN_TOKEN: u8 = 24;
-// Tags from 25 on are those of `Content`.
+const STANDBY_PART: u8 = 25;
+const WALL_CLOCK: u8 = 26;
 
-/// What the command with this tag does.
-pub(crate) fn kind(tag: u8) -> &'static str {
+/// What the command with this tag does, in a word or two for people.
+pub(super) fn kind(tag: u8) -> &'static str {
     match tag {
         PUT => "put",
         DELETE_RANGE => "delete",
@@ -45,11 +47,13 @@ pub(crate) fn kind(tag: u8) -> &'static str {
         PUBLISH_MEMBER | ADD_MEMBER | REMOVE_MEMBER | MOVE_MEMBER => "membership",
         AUTH => "access",
         SET_ALARM => "alarm",
+        STANDBY_PART => "copy from etcd",
+        WALL_CLOCK => "clock",
         _ => "housekeeping",
     }
 }
 
-pub(crate) fn command(out: &mut impl Sink, command: &Command) {
+pub(super) fn command(out: &mut impl Sink, command: &Command) {
     match command {
         Command::Put(request) => {
             out.u8(PUT);
@@ -94,20 +98,7 @@ pub(crate) fn command(out: &mut impl Sink, command: &Command) {
         }
         Command::ClusterSetting(setting) => {
             out.u8(CLUSTER_SETTING);
-            match setting {
-                Setting::KeyBytesMax(bytes) => {
-                    out.u8(1);
-                    out.u64(*bytes);
-                }
-                Setting::HistoryMs(ms) => {
-                    out.u8(2);
-                    out.u64(*ms);
-                }
-                Setting::FeatureLevel(level) => {
-                    out.u8(3);
-                    out.u32(*level);
-                }
-            }
+            setting.write(out);
         }
         Command::SetAlarm {
             alarm,
@@ -172,28 +163,37 @@ pub(crate) fn command(out: &mut impl Sink, command: &Command) {
             out.u64(*token);
             out.u64(*member);
         }
+        Command::StandbyPart(part) => {
+            out.u8(STANDBY_PART);
+            out.put(part);
+        }
+        Command::WallClock { unix_ms } => {
+            out.u8(WALL_CLOCK);
+            out.u64(*unix_ms);
+        }
     }
 }
 
+#[inline]
 pub(super) fn read_command(reader: &mut Reader) -> Result<Command, DecodeError> {
-    let tag = reader.u8("the command")?;
-    read_tagged(reader, tag)
+    match reader.u8("the command")? {
+        BATCH => reader.list(1, "a batch", read_in_batch).map(Command::Batch),
+        tag => read_simple(reader, tag),
+    }
 }
 
-/// The command whose tag was just read.
-#[inline]
-pub(crate) fn read_tagged(reader: &mut Reader, tag: u8) -> Result<Command, DecodeError> {
-    match tag {
-        BATCH => Ok(Command::Batch(reader.list(1, "a batch", |reader| {
-            let tag = reader.u8("the command")?;
-            match tag {
-                PUBLISH_MEMBER | ADD_MEMBER | REMOVE_MEMBER | CLUSTER_SETTING | USE_JOIN_TOKEN => {
-                    read_simple(reader, tag)
-                }
-                _ => Err(reader.malformed("a batch holds membership and settings only")),
-            }
-        })?)),
-        tag => read_simple(reader, tag),
+fn read_in_batch(reader: &mut Reader) -> Result<Command, DecodeError> {
+    match reader.u8("the command")? {
+        tag @ (PUBLISH_MEMBER | ADD_MEMBER | REMOVE_MEMBER | USE_JOIN_TOKEN) => read_simple(reader, tag),
+        CLUSTER_SETTING => match Setting::read(reader)? {
+            // No version reads these in a batch, whatever its level.
+            setting if setting.feature_level().is_some() => Err(DecodeError::Newer {
+                what: "cluster setting",
+                value: setting.kind().into(),
+            }),
+            setting => Ok(Command::ClusterSetting(setting)),
+        },
+        _ => Err(reader.malformed("a batch holds membership and settings only")),
     }
 }
 
@@ -215,17 +215,7 @@ fn read_simple(reader: &mut Reader, tag: u8) -> Result<Command, DecodeError> {
         PUBLISH_MEMBER => Command::PublishMember(read_member(reader)?),
         ADD_MEMBER => Command::AddMember(read_member(reader)?),
         REMOVE_MEMBER => Command::RemoveMember(reader.u64("the member")?),
-        CLUSTER_SETTING => Command::ClusterSetting(match reader.u8("the setting")? {
-            1 => Setting::KeyBytesMax(reader.u64("the setting")?),
-            2 => Setting::HistoryMs(reader.u64("the setting")?),
-            3 => Setting::FeatureLevel(reader.u32("the setting")?),
-            tag => {
-                return Err(DecodeError::Newer {
-                    what: "cluster setting",
-                    value: tag.into(),
-                });
-            }
-        }),
+        CLUSTER_SETTING => Command::ClusterSetting(Setting::read(reader)?),
         LEASE_GRANT => Command::LeaseGrant {
             id: reader.i64("the lease")?,
             ttl_s: reader.i64("its TTL")?,
@@ -285,6 +275,10 @@ fn read_simple(reader: &mut Reader, tag: u8) -> Result<Command, DecodeError> {
         USE_JOIN_TOKEN => Command::UseJoinToken {
             token: reader.u64("the join token")?,
             member: reader.u64("the member")?,
+        },
+        STANDBY_PART => Command::StandbyPart(reader.rest()),
+        WALL_CLOCK => Command::WallClock {
+            unix_ms: reader.u64("the wall clock")?,
         },
         0 => return Err(reader.malformed("command 0")),
         tag => {

@@ -4,7 +4,8 @@ use kvorum_testkit::Random;
 
 use super::*;
 use crate::auth::{Access, AuthCommand, Caller, Permission, Secret};
-use crate::command::{Alarm, LeaseProof, LeaseRemainder, MemberRecord, Setting};
+use crate::command::{Alarm, LeaseProof, LeaseRemainder, MemberRecord};
+use crate::setting::Setting;
 use crate::types::*;
 
 /// Random values of the model's types.
@@ -262,7 +263,7 @@ impl Rng {
                 user: self.text(),
                 auth_revision: self.number() as u64,
             }),
-            content: self.command().into(),
+            command: self.command(),
         }
     }
 
@@ -391,7 +392,7 @@ fn put(key: &str, value: &str) -> LogEntry {
         },
         session: None,
         caller: None,
-        content: Command::Put(request).into(),
+        command: Command::Put(request),
     }
 }
 
@@ -444,7 +445,7 @@ fn what_is_encoded_decodes_and_has_one_encoding() {
         assert_eq!(LogEntry::peek_origin(&bytes).unwrap(), envelope.origin);
         assert_eq!(LogEntry::peek_time(&bytes).unwrap(), envelope.time_ms);
         let (origin, session, caller) = (envelope.origin, envelope.session, envelope.caller.as_ref());
-        let command = envelope.content.command().unwrap();
+        let command = &envelope.command;
         let unstamped = SizedCommand::new(command).encode_unstamped(origin, session, caller);
         assert_eq!(
             LogEntry::decode(unstamped).unwrap(),
@@ -455,7 +456,7 @@ fn what_is_encoded_decodes_and_has_one_encoding() {
         );
         assert_eq!(Command::decode(command.encode()).unwrap(), *command);
         let body = command.encode();
-        assert_eq!(LogEntry::peek_content(&bytes).unwrap(), &body[1..]);
+        assert_eq!(LogEntry::peek_command(&bytes).unwrap(), &body[1..]);
         let put_key = match command {
             Command::Put(put) => Some(&put.key[..]),
             _ => None,
@@ -487,7 +488,7 @@ fn stamping_changes_the_time_and_nothing_else() {
 #[test]
 fn keys_and_values_share_the_entrys_memory() {
     let bytes = put("key", "value").encode();
-    let Content::Command(Command::Put(request)) = LogEntry::decode(bytes.clone()).unwrap().content else {
+    let Command::Put(request) = LogEntry::decode(bytes.clone()).unwrap().command else {
         panic!("a put")
     };
     assert!(bytes.as_ptr_range().contains(&request.key.as_ptr()));

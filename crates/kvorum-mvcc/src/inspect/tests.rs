@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use kvorum_model::{Command, Content, DeleteRangeRequest, LogEntry, Origin, PutRequest};
+use kvorum_model::{Command, DeleteRangeRequest, LogEntry, Origin, PutRequest};
 use kvorum_store::MemStore;
 use kvorum_testkit::Random;
 
@@ -56,7 +56,7 @@ impl World {
             origin: Origin::default(),
             session: None,
             caller: None,
-            content: command.into(),
+            command,
         };
         self.apply(envelope.encode());
     }
@@ -70,7 +70,7 @@ impl World {
     }
 
     fn set_clock(&mut self, wall_ms: u64) {
-        self.apply(LogEntry::new(Origin::default(), Content::WallClock { unix_ms: wall_ms }).encode());
+        self.apply(LogEntry::new(Origin::default(), Command::WallClock { unix_ms: wall_ms }).encode());
     }
 
     fn restart(&mut self) {

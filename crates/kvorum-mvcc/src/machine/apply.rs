@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_model::{
-    Alarm, AuthCommand, Caller, Command, Content, Error, LogEntry, Origin, Reply, RequestOp, Revision,
-    Setting, limits,
+    Alarm, AuthCommand, Caller, Command, Error, LogEntry, Origin, Reply, RequestOp, Revision,
 };
 use kvorum_store::{Batch, Store, StoreError, View};
 use xxhash_rust::xxh3::xxh3_64;
@@ -18,8 +17,8 @@ use super::unread::{Reads, Unread};
 use super::{Applied, ApplyEntry, ApplyOutcome, Fatal, Payload, SkipEntry, StateMachine};
 use crate::auth::AuthChange;
 use crate::features::{
-    AUTHORS, JOIN_TOKENS_APPLIED, KEY_LIMIT_ONLY_RISES, READS_NOT_REPLICATED, REVISIONS_IN_PARTS,
-    SESSIONS_BY_PROCESS, SESSIONS_MAKE_ROOM, TERMS_KNOWN, TERMS_MARKED, asked_level,
+    AUTHORS, JOIN_TOKENS_APPLIED, READS_NOT_REPLICATED, REVISIONS_IN_PARTS, SESSIONS_BY_PROCESS,
+    SESSIONS_MAKE_ROOM, TERMS_KNOWN, TERMS_MARKED, asked_level,
 };
 use crate::follow::Part;
 use crate::join_tokens::JoinTokens;
@@ -156,7 +155,7 @@ impl<S: Store> StateMachine<S> {
             Some(bytes) if !skip => Some(LogEntry::decode(bytes.clone()).map_err(decode)?),
             _ => None,
         };
-        let command = decoded.as_ref().and_then(|decoded| decoded.content.command());
+        let command = decoded.as_ref().map(|decoded| &decoded.command);
         let level = command.and_then(asked_level);
         if let Some(level) = level.filter(|level| *level > self.options.feature_level_max) {
             return Err(Fatal::FeatureLevel {
@@ -167,17 +166,15 @@ impl<S: Store> StateMachine<S> {
         }
         let reads_batch = !self.core.cluster.has(READS_NOT_REPLICATED)
             && command.is_some_and(|command| reads_above(command, self.core.view_revision));
-        let installs = decoded.as_ref().is_some_and(|decoded| installs(&decoded.content));
+        let installs = command.is_some_and(installs);
         if reads_batch || installs || self.core.room.is_write_due() {
             self.divide_batch(await_space)?;
         }
 
         let core = &mut self.core;
-        // Only the answer to a command has records.
-        let is_answered = command.is_some()
-            && decoded
-                .as_ref()
-                .is_some_and(|decoded| core.room.is_answered(decoded.origin));
+        let is_answered = decoded
+            .as_ref()
+            .is_some_and(|decoded| core.room.is_answered(decoded.origin));
         let has_session = decoded.as_ref().is_some_and(|decoded| decoded.session.is_some());
         core.begin_answer(is_answered, has_session);
         core.digest.next_write = core.writes.len();
@@ -228,9 +225,8 @@ impl<S: Store> StateMachine<S> {
             revision: ran.revision,
             result: ran.result,
         };
-        if !core.settle_answer(&mut applied, is_answered)
-            && let Content::Command(command) = LogEntry::decode(bytes.clone()).map_err(decode)?.content
-        {
+        if !core.settle_answer(&mut applied, is_answered) {
+            let command = LogEntry::decode(bytes.clone()).map_err(decode)?.command;
             let before = core.revision_to_read(&command, &mut applied, ran.is_outline);
             let at = replies.len();
             to_read.extend(before.map(|before| ToRead { at, command, before }));
@@ -310,8 +306,8 @@ impl<S: Store> StateMachine<S> {
 
 /// Whether an entry replaces the store, and so needs all entries before it there.
 #[inline]
-fn installs(content: &Content) -> bool {
-    matches!(content, Content::StandbyPart(part) if Part::decode(part).is_ok_and(|part| part.installs()))
+fn installs(command: &Command) -> bool {
+    matches!(command, Command::StandbyPart(part) if Part::decode(part).is_ok_and(|part| part.installs()))
 }
 
 /// Whether a transaction names a revision that the store's view may not hold yet.
@@ -358,10 +354,10 @@ impl<V: View> Core<V> {
         let time_ms = self.state.time_ms;
         let caller = entry.caller.as_ref();
         let Some(session) = entry.session else {
-            let result = self.run(output, entry.content, caller, entry.origin.boot)?;
+            let result = self.run(output, entry.command, caller, entry.origin.boot)?;
             return Ok(self.ran(result));
         };
-        let request = xxh3_64(LogEntry::peek_content(encoded).map_err(CommandError::Decode)?);
+        let request = xxh3_64(LogEntry::peek_command(encoded).map_err(CommandError::Decode)?);
         let admission = self
             .sessions
             .admit(session, owner(caller), request, time_ms, &mut self.writes);
@@ -369,7 +365,7 @@ impl<V: View> Core<V> {
             Admission::Refused(error) => Ok(self.ran(Err(error))),
             Admission::Again(ran) => Ok(ran),
             Admission::Run => {
-                let result = self.run(output, entry.content, caller, entry.origin.boot)?;
+                let result = self.run(output, entry.command, caller, entry.origin.boot)?;
                 let ran = self.ran(result);
                 if self.cluster.has(SESSIONS_MAKE_ROOM) {
                     self.sessions.free_bytes(session.id, time_ms, &mut self.writes);
@@ -438,40 +434,8 @@ impl<V: View> Core<V> {
         None
     }
 
-    /// What each kind of entry does.
-    #[inline(always)] // a call would copy the content
+    /// What each command does.
     fn run(
-        &mut self,
-        output: &Output<'_, impl Store<View = V>>,
-        content: Content,
-        caller: Option<&Caller>,
-        boot: u64,
-    ) -> Result<Result<Reply, Error>, StoreError> {
-        // Commands have permissions of their own. All other entries come from the cluster itself or from an administrator.
-        if content.command().is_none()
-            && caller.is_some()
-            && let Err(error) = self.auth.check_admin(caller)
-        {
-            return Ok(Err(error));
-        }
-        match content {
-            Content::Command(command) => self.run_command(output, command, caller, boot),
-            Content::Note(note) => {
-                Arc::make_mut(&mut self.cluster)
-                    .notes_mut()
-                    .set(note, &mut self.writes);
-                Ok(Ok(Reply::Done))
-            }
-            Content::StandbyPart(part) => self.follow(output, &part),
-            Content::WallClock { unix_ms } => {
-                self.timeline
-                    .set_clock(unix_ms, self.state.time_ms, &mut self.writes);
-                Ok(Ok(Reply::Done))
-            }
-        }
-    }
-
-    fn run_command(
         &mut self,
         output: &Output<'_, impl Store<View = V>>,
         command: Command,
@@ -562,6 +526,12 @@ impl<V: View> Core<V> {
             }
             Command::DeleteJoinToken(id) => {
                 self.change_join_tokens(|tokens, writes| tokens.delete(id, writes))
+            }
+            Command::StandbyPart(part) => return self.follow(output, &part),
+            Command::WallClock { unix_ms } => {
+                self.timeline
+                    .set_clock(unix_ms, self.state.time_ms, &mut self.writes);
+                Ok(Reply::Done)
             }
             other => {
                 self.administer(other);
@@ -657,25 +627,7 @@ fn administer(
         Command::AddMember(member) => cluster.add_member(&member, writes),
         Command::RemoveMember(id) => cluster.remove_member(id, writes),
         Command::MoveMember { id, peer_addresses } => cluster.move_member(id, peer_addresses, writes),
-        Command::ClusterSetting(setting) => {
-            match setting {
-                Setting::KeyBytesMax(bytes) => {
-                    let is_new = cluster.uuid == 0 && revision == 1;
-                    let least = match cluster.has(KEY_LIMIT_ONLY_RISES) && !is_new {
-                        true => cluster.settings.key_bytes_max,
-                        false => 1,
-                    };
-                    cluster.settings.key_bytes_max = bytes.min(limits::KEY_BYTES_CEILING as u64).max(least);
-                }
-                Setting::HistoryMs(ms) => cluster.settings.history_ms = ms,
-                // It stands in the state's record, which each batch writes.
-                Setting::FeatureLevel(level) => {
-                    cluster.feature_level = cluster.feature_level.max(level);
-                    return;
-                }
-            }
-            writes.push(cluster.record());
-        }
+        Command::ClusterSetting(setting) => cluster.set(setting, revision, writes),
         Command::Batch(commands) => {
             for command in commands {
                 administer(cluster, command, revision, writes);

@@ -52,9 +52,9 @@ impl<S: Store> StateMachine<S> {
             next_member: old.next_member,
             settings: old.settings,
             feature_level: old.feature_level,
+            quotas: old.quotas,
             ..ClusterState::default()
         };
-        *cluster.notes_mut() = old.notes().restored();
         cluster.settings.key_bytes_max = cluster.settings.key_bytes_max.max(founding.key_bytes_min);
         for (alarm, member) in old.alarms.iter().filter(|_| founding.keeps_alarms) {
             cluster.set_alarm(*alarm, *member, true, &mut writes);

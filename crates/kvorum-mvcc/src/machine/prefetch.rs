@@ -7,7 +7,7 @@
 //! No answer depends on this: a key that was not prefetched is searched when its entry is applied.
 
 use bytes::Bytes;
-use kvorum_model::{Command, Content, LogEntry, RequestOp, Revision, TxnRequest};
+use kvorum_model::{Command, LogEntry, RequestOp, Revision, TxnRequest};
 use kvorum_store::{StoreError, View};
 
 use super::ApplyEntry;
@@ -31,9 +31,9 @@ impl<V: View> Core<V> {
     pub(super) fn prefetch(&mut self, entries: &[ApplyEntry]) -> Result<(), StoreError> {
         let mut keys = Vec::new();
         for command in entries.iter().filter_map(ApplyEntry::command) {
-            match LogEntry::decode(command.clone()).map(|entry| entry.content) {
-                Ok(Content::Command(Command::Put(put))) => keys.push(put.key),
-                Ok(Content::Command(Command::Txn(txn))) => push_put_keys(txn, &mut keys),
+            match LogEntry::decode(command.clone()).map(|entry| entry.command) {
+                Ok(Command::Put(put)) => keys.push(put.key),
+                Ok(Command::Txn(txn)) => push_put_keys(txn, &mut keys),
                 _ => {}
             }
         }

@@ -2,7 +2,7 @@
 //!
 //! The size is replicated, so that members with different settings cannot add and remove each other for ever.
 
-use kvorum_model::{ClusterSize, Content, MemberRecord, Note};
+use kvorum_model::{ClusterSize, Command, MemberRecord, Setting};
 use kvorum_mvcc::ClusterState;
 use kvorum_raft::{Configuration, MemberId};
 
@@ -11,7 +11,7 @@ use crate::node::{Context, Node};
 use crate::reserved_ids;
 use crate::status::NodeStatus;
 
-/// A size in the replicated state: a [`Note`], or a reserved ID below feature level 7.
+/// A size in the replicated state: a [`Setting`], or a reserved ID below feature level 7.
 ///
 /// The two forms count their changes together, and the newest of either counts. So an upgrade converts nothing, and an entry that
 /// was made before the level rose may be applied after it.
@@ -22,12 +22,8 @@ impl Size {
     /// The size of the cluster; `None` until it has had all wanted members.
     pub fn of(cluster: &ClusterState) -> Option<Size> {
         let is_valid = |size: &ClusterSize| (1..=SIZE_MAX).contains(&size.members.into());
-        let noted = match cluster.notes().get(Note::SIZE) {
-            Some(Note::Size(size)) if is_valid(size) => Some(*size),
-            _ => None,
-        };
         let reserved = reserved_ids::sizes(cluster).find(is_valid);
-        noted.max(reserved).map(Size)
+        cluster.size.filter(is_valid).max(reserved).map(Size)
     }
 
     /// The number of wanted members.
@@ -39,7 +35,7 @@ impl Size {
     ///
     /// # Panics
     /// If `size` is 0 or above [`SIZE_MAX`].
-    pub fn set(cluster: &ClusterState, size: usize) -> Content {
+    pub fn set(cluster: &ClusterState, size: usize) -> Command {
         in_readable_form(cluster, Size::next(cluster, size))
     }
 
@@ -54,11 +50,11 @@ impl Size {
 }
 
 /// The entry for `size` that all members of the cluster can read.
-fn in_readable_form(cluster: &ClusterState, size: ClusterSize) -> Content {
-    let note = Content::Note(Note::Size(size));
-    match cluster.can_read(&note) {
-        true => note,
-        false => reserved_ids::record_size(size).into(),
+fn in_readable_form(cluster: &ClusterState, size: ClusterSize) -> Command {
+    let command = Command::ClusterSetting(Setting::Size(size));
+    match cluster.can_read(&command) {
+        true => command,
+        false => reserved_ids::record_size(size),
     }
 }
 

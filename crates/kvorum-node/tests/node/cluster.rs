@@ -195,7 +195,7 @@ impl Cluster {
     }
 
     fn propose(&mut self, at: usize, command: Command) {
-        self.propose_together(at, &LogEntry::new(Origin::default(), command.into()), 1);
+        self.propose_together(at, &LogEntry::new(Origin::default(), command), 1);
     }
 
     /// Proposes `count` copies of an entry in one step.

@@ -25,7 +25,7 @@ fn proposal(seq: u64, command: Command) -> Proposal {
     };
     Proposal {
         seq,
-        command: LogEntry::new(origin, command.into()).encode(),
+        command: LogEntry::new(origin, command).encode(),
         deadline: u64::MAX,
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use kvorum_model::{Command, Content, LogEntry, MemberRecord, Origin, Setting};
+use kvorum_model::{Command, LogEntry, MemberRecord, Origin, Setting};
 use kvorum_mvcc::{ClusterState, FEATURE_LEVEL, HISTORY_MS};
 use kvorum_node::{
     AdminError, AdminReply, AdminRequest, ApplyReport, Effect, Input, Node, Options, Proposal, Readiness,
@@ -96,14 +96,8 @@ impl Alone {
                             .entries
                             .iter()
                             .filter(|entry| entry.kind == EntryKind::Command);
-                        let commands = commands.map(|entry| {
-                            LogEntry::decode(entry.data.clone())
-                                .unwrap()
-                                .content
-                                .command()
-                                .unwrap()
-                                .clone()
-                        });
+                        let commands =
+                            commands.map(|entry| LogEntry::decode(entry.data.clone()).unwrap().command);
                         self.written.extend(commands);
                         inputs.push(Input::Persisted(persist.seq));
                     }
@@ -122,7 +116,7 @@ impl Alone {
                 EntryKind::Config => ConfigEntry::decode(&entry.data).unwrap().context,
                 _ => entry.data.clone(),
             };
-            let Ok(Content::Command(command)) = LogEntry::decode(data).map(|entry| entry.content) else {
+            let Ok(command) = LogEntry::decode(data).map(|entry| entry.command) else {
                 continue;
             };
             match command {
@@ -289,7 +283,7 @@ fn member_that_returns_to_an_earlier_address_publishes_it_again() {
         term: 1,
         index: 2,
         kind: EntryKind::Command,
-        data: LogEntry::new(Origin::default(), Command::PublishMember(moved).into()).encode(),
+        data: LogEntry::new(Origin::default(), Command::PublishMember(moved)).encode(),
     };
     let alone = Alone::replays(HISTORY_MS, false, cluster, vec![founders_entry([1]), publication]);
     assert_eq!(alone.cluster.members[&1].peer_addresses, ["told:1"]);
@@ -306,7 +300,7 @@ fn a_leader_whose_log_is_blocked_by_a_full_disk_refuses_all_writes() {
             origin: Origin::default(),
             session: None,
             caller: None,
-            content: Command::LeaseRevoke { id: 7, expiry: None }.into(),
+            command: Command::LeaseRevoke { id: 7, expiry: None },
         };
         let proposal = Proposal {
             seq,

@@ -72,8 +72,7 @@ impl Leader {
                             .filter(|entry| entry.kind == EntryKind::Config);
                         let contexts = changes.map(|entry| ConfigEntry::decode(&entry.data).unwrap().context);
                         let contexts = contexts.filter_map(|context| LogEntry::decode(context).ok());
-                        self.contexts
-                            .extend(contexts.map(|entry| entry.content.command().unwrap().clone()));
+                        self.contexts.extend(contexts.map(|entry| entry.command));
                         inputs.push(Input::Persisted(persist.seq));
                     }
                     Effect::AdminDone { result, .. } => self.answered.push(result),
@@ -98,7 +97,7 @@ impl Leader {
             origin: Origin::default(),
             session: None,
             caller: None,
-            content: command.into(),
+            command,
         };
         self.step(Input::Propose(vec![Proposal {
             seq: 1,
@@ -135,7 +134,7 @@ impl Leader {
             origin: Origin::default(),
             session: None,
             caller: None,
-            content: Command::PublishMember(record).into(),
+            command: Command::PublishMember(record),
         };
         self.step(Input::Propose(vec![Proposal {
             seq: 2,

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use kvorum_model::{Command, Content, LogEntry, MemberRecord};
+use kvorum_model::{Command, LogEntry, MemberRecord};
 use kvorum_mvcc::{ClusterState, LeaseChange, LeaseRecord};
 use kvorum_node::{ApplyReport, Effect, Input, LeaseAsk, LeaseCall, Node};
 use kvorum_raft::{LogId, Micros, Raft, Restored, founders_entry};
@@ -70,9 +70,8 @@ impl Leader {
                     Effect::Apply(entries) => {
                         for entry in entries {
                             (self.committed.term, self.committed.index) = (entry.term, entry.index);
-                            let content = LogEntry::decode(entry.data).map(|entry| entry.content);
-                            self.has_proposed_the_end |=
-                                matches!(content, Ok(Content::Command(Command::LeaseRevoke { .. })));
+                            let command = LogEntry::decode(entry.data).map(|entry| entry.command);
+                            self.has_proposed_the_end |= matches!(command, Ok(Command::LeaseRevoke { .. }));
                         }
                     }
                     _ => {}
@@ -115,7 +114,7 @@ fn renewal_that_waits_for_a_slow_applier_keeps_the_lease() {
         origin: Default::default(),
         session: None,
         caller: None,
-        content: Command::Compact(1).into(),
+        command: Command::Compact(1),
     };
     leader.step(Input::Propose(vec![kvorum_node::Proposal {
         seq: 1,

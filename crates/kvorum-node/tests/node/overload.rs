@@ -14,7 +14,7 @@ fn put(value_bytes: usize) -> LogEntry {
         value: vec![0; value_bytes].into(),
         ..PutRequest::default()
     };
-    LogEntry::new(Origin::default(), Command::Put(request).into())
+    LogEntry::new(Origin::default(), Command::Put(request))
 }
 
 /// Proposes writes that fill a batch to its last byte.

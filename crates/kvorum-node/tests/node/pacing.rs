@@ -104,11 +104,10 @@ impl Cluster {
             },
             session: None,
             caller: None,
-            content: Command::Put(PutRequest {
+            command: Command::Put(PutRequest {
                 key: vec![1; 50].into(),
                 ..PutRequest::default()
-            })
-            .into(),
+            }),
         };
         Proposal {
             seq,

@@ -73,14 +73,8 @@ impl Cluster {
                             .entries
                             .iter()
                             .filter(|entry| id == 1 && entry.kind == EntryKind::Command);
-                        let commands = entries.map(|entry| {
-                            LogEntry::decode(entry.data.clone())
-                                .unwrap()
-                                .content
-                                .command()
-                                .unwrap()
-                                .clone()
-                        });
+                        let commands =
+                            entries.map(|entry| LogEntry::decode(entry.data.clone()).unwrap().command);
                         self.written.extend(commands);
                         inputs.push_back((id, Input::Persisted(persist.seq)));
                     }
@@ -124,7 +118,7 @@ impl Cluster {
             origin: Origin::default(),
             session: None,
             caller: None,
-            content: command.into(),
+            command,
         };
         let proposal = Proposal {
             seq: self.now,

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use kvorum_model::{Command, Content};
+use kvorum_model::Command;
 use kvorum_mvcc::{AuthState, LsmStore, TermMark};
 use kvorum_node::NodeStatus;
 use kvorum_node::recovery::Replica;
 use kvorum_options::MemberOptions;
 
 use super::node_options::{machine_options, node_options, store_options};
-use crate::backup::content_of;
+use crate::backup::command_of;
 use crate::directory::Directory;
 use crate::directory::claim::Claim;
 use crate::directory::identity::Identity;
@@ -103,12 +103,12 @@ fn revision_max(replica: &Replica<LogDisk, LsmStore>, last: u64) -> Option<i64> 
     while index < last {
         let entries = reader.fetch(index + 1, last, READ_BYTES).ok()?;
         index = entries.last()?.index;
-        for content in entries.iter().filter_map(content_of) {
-            match content {
-                Content::Command(
-                    Command::Put(_) | Command::DeleteRange(_) | Command::Txn(_) | Command::LeaseRevoke { .. },
-                ) => revision += 1,
-                Content::Command(Command::Batch(_)) | Content::StandbyPart(_) => return None,
+        for command in entries.iter().filter_map(command_of) {
+            match command {
+                Command::Put(_) | Command::DeleteRange(_) | Command::Txn(_) | Command::LeaseRevoke { .. } => {
+                    revision += 1
+                }
+                Command::Batch(_) | Command::StandbyPart(_) => return None,
                 _ => {}
             }
         }

@@ -82,7 +82,7 @@ mod encoded {
 
 /// The values are exact, so that the operator can set them again.
 fn settings(cluster: &ClusterState) -> BTreeMap<String, String> {
-    let quotas = cluster.notes().quotas();
+    let quotas = cluster.quotas.unwrap_or_default();
     let soft_quota_bytes = Some(quotas.soft_quota_bytes).filter(|bytes| *bytes > 0);
     let settings = [
         ("history", span(cluster.settings.history_ms)),

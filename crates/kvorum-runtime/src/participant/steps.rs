@@ -334,7 +334,7 @@ async fn record_size(handle: &ReplicaHandle, size: usize) -> io::Result<()> {
     if status.leader == status.id && handle.is_ready() && Size::of(&status.cluster).is_none() {
         let entry = Size::set(&status.cluster, size);
         handle
-            .write_entry(entry, None, None, handle.deadline(None))
+            .write(entry, None, None, handle.deadline(None))
             .await
             .map_err(|error| io::Error::other(error.to_string()))?;
     }

@@ -46,14 +46,14 @@ impl FillMeter {
     pub(crate) fn note_applied(&mut self, machine: &StateMachine<LsmStore>, bytes: usize) -> bool {
         self.unmeasured_bytes += bytes;
         let has_grown = self.unmeasured_bytes >= MEASURE_BYTES && self.limits().lowest().is_some();
-        has_grown || machine.cluster().notes().quotas() != self.quotas
+        has_grown || machine.cluster().quotas.unwrap_or_default() != self.quotas
     }
 
     /// `store` is the present upkeep of the machine's store.
     pub(crate) fn measure(&mut self, machine: &StateMachine<LsmStore>, store: Upkeep) -> Fill {
         let cluster = machine.cluster();
         self.unmeasured_bytes = 0;
-        let quotas = cluster.notes().quotas();
+        let quotas = cluster.quotas.unwrap_or_default();
         if std::mem::replace(&mut self.quotas, quotas) != quotas {
             self.warn_of_ignored_option();
         }

@@ -316,12 +316,11 @@ async fn change_between_puts(guarded: &Guarded, changes: Vec<AuthCommand>) {
     let put_by_root = |value: &'static str| {
         let mut entry = by_root(AuthCommand::Enable);
         entry.caller.as_mut().unwrap().auth_revision = u64::MAX;
-        entry.content = Command::Put(PutRequest {
+        entry.command = Command::Put(PutRequest {
             key: "own/a".into(),
             value: value.into(),
             ..PutRequest::default()
-        })
-        .into();
+        });
         entry
     };
     let mut batch = vec![put_by_root("before")];
@@ -579,7 +578,7 @@ fn by_root(command: AuthCommand) -> LogEntry {
             user: "root".to_owned(),
             auth_revision: 1,
         }),
-        content: Command::Auth(command).into(),
+        command: Command::Auth(command),
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use kvorum_api::admin::operations::Answer;
 use kvorum_api::core::delegation::for_member;
-use kvorum_model::{ClusterSize, Command, Content, LogEntry, Note, Origin, PutResponse, Reply};
+use kvorum_model::{ClusterSize, Command, LogEntry, Origin, PutResponse, Reply};
 use kvorum_node::WriteFailure;
 use kvorum_proto::Outcome;
 use kvorum_proto::kvorum::v1::{PeerWriteRequest, PeerWriteResponse};
@@ -17,7 +17,7 @@ use crate::replica::{OTHER, Server, Setting, Trouble};
 /// A leader that makes the write, refuses it, or is lost, by the key.
 fn leader(id: u64, request: PeerWriteRequest) -> Answer<PeerWriteResponse> {
     assert_eq!(id, OTHER);
-    let Content::Command(Command::Put(put)) = LogEntry::decode(request.envelope).unwrap().content else {
+    let Command::Put(put) = LogEntry::decode(request.envelope).unwrap().command else {
         panic!("a put was sent");
     };
     let mut result = Vec::new();
@@ -60,25 +60,23 @@ async fn a_member_with_a_full_disk_has_the_leader_write() {
 }
 
 #[tokio::test]
-async fn leader_writes_a_delegated_note_only_at_its_feature_level() {
-    let note = Note::Size(ClusterSize {
+async fn leader_writes_a_delegated_size_only_at_its_feature_level() {
+    let size = ClusterSize {
         changes: 1,
         members: 3,
-    });
+    };
+    let command = Command::ClusterSetting(kvorum_model::Setting::Size(size));
     let request = PeerWriteRequest {
         hello: None,
-        envelope: LogEntry::new(Origin::default(), Content::Note(note.clone())).encode(),
+        envelope: LogEntry::new(Origin::default(), command).encode(),
         timeout_ms: 10_000,
     };
     let older = Server::start();
     let refusal = for_member(&older.handle, request.clone()).await.unwrap_err();
     assert_eq!(Outcome::of(&refusal), Some(Outcome::NotApplied));
-    assert_eq!(older.handle.state().cluster().notes().get(Note::SIZE), None);
+    assert_eq!(older.handle.state().cluster().size, None);
 
     let (upgraded, _) = upgraded_with(Setting::default()).await;
     for_member(&upgraded.handle, request).await.unwrap();
-    assert_eq!(
-        upgraded.handle.state().cluster().notes().get(Note::SIZE),
-        Some(&note)
-    );
+    assert_eq!(upgraded.handle.state().cluster().size, Some(size));
 }

@@ -1,9 +1,9 @@
-//! Changes the cluster's quota and soft quota. Both are in one note, so two operators cannot leave the soft quota above the quota.
+//! Changes the cluster's quota and soft quota. Both are one setting, so two operators cannot leave the soft quota above the quota.
 
 use kvorum_api::core::Core;
 use kvorum_api::space::{Limits, setting};
 use kvorum_model::units::rounded_size;
-use kvorum_model::{Content, Note, Quotas};
+use kvorum_model::{Command, Quotas, Setting};
 use kvorum_proto::kvorum::v1::QuotaChange;
 use kvorum_proto::refused;
 use tonic::Status;
@@ -15,7 +15,7 @@ const LIMIT_BYTES_MIN: u64 = 1 << 20;
 /// etcd's status has the quota as a signed number.
 const LIMIT_BYTES_MAX: u64 = i64::MAX as u64;
 
-/// The note after a change, or `None` if it changes nothing.
+/// The quotas after a change, or `None` if it changes nothing.
 pub(super) fn changed(core: &Core, change: QuotaChange) -> Result<Option<Quotas>, Status> {
     for bytes in [change.quota_bytes(), change.soft_quota_bytes()] {
         if bytes != 0 && !(LIMIT_BYTES_MIN..=LIMIT_BYTES_MAX).contains(&bytes) {
@@ -24,7 +24,7 @@ pub(super) fn changed(core: &Core, change: QuotaChange) -> Result<Option<Quotas>
             )));
         }
     }
-    let current = core.handle.state().cluster().notes().quotas();
+    let current = core.handle.state().cluster().quotas.unwrap_or_default();
     let wanted = setting::changed(current, change);
     if wanted == current {
         return Ok(None);
@@ -53,13 +53,12 @@ pub(super) fn changed(core: &Core, change: QuotaChange) -> Result<Option<Quotas>
 }
 
 pub(super) async fn write(core: &Core, context: &Context, quotas: Quotas) -> Result<(), Status> {
-    let applied = core
-        .write_entry(context, Content::Note(Note::Quotas(quotas)))
-        .await?;
+    let command = Command::ClusterSetting(Setting::Quotas(quotas));
+    let applied = core.write(context, command).await?;
     applied.result.map_err(|error| refused(&error))?;
     // A member with a full disk leaves the write to the leader, and may not have applied it.
     core.barrier(context).await?;
-    if core.handle.state().cluster().notes().quotas() != quotas {
+    if core.handle.state().cluster().quotas.unwrap_or_default() != quotas {
         return Err(Status::aborted(
             "kvorum: another request has changed the quotas at the same time; check `kvorum settings`, and try again",
         ));

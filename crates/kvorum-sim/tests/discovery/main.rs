@@ -12,7 +12,6 @@ mod pod;
 mod volume;
 mod world;
 
-use kvorum_model::Note;
 use kvorum_mvcc::FEATURE_LEVEL;
 use kvorum_node::Upgrade;
 use kvorum_node::discovery::Size;
@@ -133,7 +132,7 @@ impl Life {
             && self.world.until(40 * SECOND, |world| {
                 world.leader().is_some_and(|(_, status)| {
                     Size::of(&status.cluster).map(Size::get) == Some(size)
-                        && status.cluster.notes().get(Note::SIZE).is_some() == is_noted
+                        && status.cluster.size.is_some() == is_noted
                 })
             });
         assert!(is_reached, "{:?}: {}", self.world.failure, self.describe());

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kvorum_model::{Command, Content, LogEntry, MemberRecord, Origin, PutRequest};
+use kvorum_model::{Command, LogEntry, MemberRecord, Origin, PutRequest};
 use kvorum_mvcc::{MemStore, StateMachine};
 use kvorum_node::discovery::{self, Holding, Obstacle, Standing, is_formed, lost_majority};
 use kvorum_node::history::History;
@@ -475,11 +475,11 @@ impl World {
         }
     }
 
-    pub fn propose(&mut self, at: usize, content: impl Into<Content>) {
+    pub fn propose(&mut self, at: usize, command: Command) {
         let seq = self.counter;
         let member = self.pods[at].volume.as_ref().unwrap().id;
         let origin = Origin { member, boot: 0, seq };
-        let command = LogEntry::new(origin, content.into()).encode();
+        let command = LogEntry::new(origin, command).encode();
         let (seq, deadline) = (self.number(), self.now + 5 * SECOND);
         self.step(
             at,

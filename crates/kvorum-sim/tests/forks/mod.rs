@@ -72,7 +72,7 @@ impl Branch {
             origin,
             session: None,
             caller: None,
-            content: command.into(),
+            command,
         };
         self.apply(Payload::Command(envelope.encode()));
     }

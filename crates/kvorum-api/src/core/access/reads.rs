@@ -414,7 +414,7 @@ mod tests {
                 origin: Origin::default(),
                 session: None,
                 caller: None,
-                content: command.into(),
+                command,
             };
             let payload = Payload::Command(envelope.encode());
             let index = machine.applied().1 + 1;

@@ -32,8 +32,8 @@ fn translate(accounts: &mut AccountReplay, change: AccountChange) -> Result<Opti
         accounts,
         &AuthState::default(),
     )?;
-    Ok(envelope.map(|envelope| match envelope.content.command() {
-        Some(Command::Auth(command)) => command.clone(),
+    Ok(envelope.map(|envelope| match envelope.command {
+        Command::Auth(command) => command,
         other => panic!("{other:?} changes no account"),
     }))
 }

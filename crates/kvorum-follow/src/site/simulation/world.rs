@@ -6,8 +6,7 @@ use std::sync::Arc;
 
 use kvorum_client::Bytes;
 use kvorum_model::{
-    Command, Content, DeleteRangeRequest, KeyRange, LogEntry, Origin, PutRequest, RangeRequest, Revision,
-    Setting,
+    Command, DeleteRangeRequest, KeyRange, LogEntry, Origin, PutRequest, RangeRequest, Revision, Setting,
 };
 use kvorum_mvcc::follow::{Following, Phase, SiteStep, Step};
 use kvorum_mvcc::site::{Call, Card, Feed, Kinship, Lineage, Order, Page, Reign, Role, Site, SiteId, Wish};
@@ -102,14 +101,14 @@ impl World {
                 uuid: id_of(site).into(),
                 election_timeout_ms: 1000,
             };
-            world.commit(site, name.into());
+            world.commit(site, name);
             // One site is not upgraded yet.
             let level = if site == 1 {
                 kvorum_mvcc::SITES
             } else {
                 FEATURE_LEVEL
             };
-            world.commit(site, Command::ClusterSetting(Setting::FeatureLevel(level)).into());
+            world.commit(site, Command::ClusterSetting(Setting::FeatureLevel(level)));
         }
         for site in 1..SITES {
             world.order(site, Order::Attach);
@@ -161,13 +160,13 @@ impl World {
         }
     }
 
-    fn commit(&mut self, site: usize, content: Content) -> bool {
+    fn commit(&mut self, site: usize, command: Command) -> bool {
         let machine = &mut self.machines[site];
         let revision = machine.revision();
         let entry = ApplyEntry {
             index: machine.applied().1 + 1,
             term: 1,
-            payload: Payload::Command(LogEntry::new(Origin::default(), content).encode()),
+            payload: Payload::Command(LogEntry::new(Origin::default(), command).encode()),
         };
         let is_done = machine.apply(&[entry]).unwrap().replies[0].result.is_ok();
         let has_grown = machine.revision() >= revision;
@@ -178,7 +177,7 @@ impl World {
     pub fn step(&mut self, site: usize, step: &Step, sequence: u64) -> bool {
         let before = self.site(site);
         let part = step.parts(sequence, usize::MAX).remove(0);
-        let is_done = self.commit(site, Content::StandbyPart(part));
+        let is_done = self.commit(site, Command::StandbyPart(part));
         let after = self.site(site);
         if after.role == Role::Writer {
             self.reigns[site].insert(after.lineage.head());
@@ -371,7 +370,7 @@ impl World {
             }),
         };
         let (mut writes, revision) = (self.writes(site), self.view(site).revision());
-        if self.commit(site, command.into()) && self.view(site).revision() > revision {
+        if self.commit(site, command) && self.view(site).revision() > revision {
             let write = Acknowledged {
                 unix_ms: self.now_ms,
                 reign: self.site(site).lineage.head(),
@@ -390,7 +389,7 @@ impl World {
     }
 
     fn compact(&mut self, site: usize) {
-        self.commit(site, Command::Compact(self.view(site).revision()).into());
+        self.commit(site, Command::Compact(self.view(site).revision()));
         while self.machines[site].remove_now().unwrap() {}
         // Some standbys come in time for the backlog, and the others need a snapshot.
         if !self.now_ms.is_multiple_of(3) {

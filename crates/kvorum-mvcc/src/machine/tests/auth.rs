@@ -1,7 +1,7 @@
 //! What users may do, decided by every replica alike when an entry is applied.
 
 use kvorum_model::{
-    Access, AuthCommand, Caller, ClusterSize, Error, KeyRange, Note, Permission, Reply, Secret, SessionRef,
+    Access, AuthCommand, Caller, ClusterSize, Error, KeyRange, Permission, Reply, Secret, SessionRef, Setting,
 };
 
 use super::*;
@@ -26,7 +26,7 @@ fn in_session(
             user: user.to_owned(),
             auth_revision,
         }),
-        content: command.into(),
+        command,
     };
     ApplyEntry {
         index,
@@ -252,11 +252,11 @@ fn a_session_is_its_users() {
 }
 
 #[test]
-fn only_an_administrator_or_the_cluster_sets_a_note() {
-    let note = Note::Size(ClusterSize {
+fn only_an_administrator_or_the_cluster_sets_the_size() {
+    let size = ClusterSize {
         changes: 1,
         members: 3,
-    });
+    };
     for (user, is_permitted) in [
         (Some(""), false),
         (Some("me"), false),
@@ -265,26 +265,23 @@ fn only_an_administrator_or_the_cluster_sets_a_note() {
     ] {
         let mut machine = open(MemStore::lazy());
         machine.apply(&setup()).unwrap();
-        let noting = LogEntry {
+        let resizing = LogEntry {
             caller: user.map(|user| Caller {
                 user: user.to_owned(),
                 auth_revision: 1,
             }),
-            ..LogEntry::new(Origin::default(), Content::Note(note.clone()))
+            ..LogEntry::new(Origin::default(), Command::ClusterSetting(Setting::Size(size)))
         };
         let entry = ApplyEntry {
             index: machine.applied().1 + 1,
             term: machine.applied().0,
-            payload: Payload::Command(noting.encode()),
+            payload: Payload::Command(resizing.encode()),
         };
         assert_eq!(
             results(&mut machine, &[entry])[0].is_ok(),
             is_permitted,
             "{user:?}"
         );
-        assert_eq!(
-            machine.cluster().notes().get(Note::SIZE),
-            is_permitted.then_some(&note)
-        );
+        assert_eq!(machine.cluster().size, is_permitted.then_some(size));
     }
 }

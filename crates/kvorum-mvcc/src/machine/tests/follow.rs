@@ -33,7 +33,7 @@ fn state(machine: &Machine) -> Following {
 fn send(machine: &mut Machine, part: &[u8]) -> crate::ApplyOutcome {
     let mut entry = entry(machine.applied().1 + 1, Command::Register);
     entry.payload = Payload::Command(
-        LogEntry::new(Origin::default(), Content::StandbyPart(part.to_vec().into())).encode(),
+        LogEntry::new(Origin::default(), Command::StandbyPart(part.to_vec().into())).encode(),
     );
     machine.apply(&[entry]).unwrap()
 }

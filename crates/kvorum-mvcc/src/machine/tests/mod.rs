@@ -25,7 +25,7 @@ mod store_reads;
 mod upgrade;
 
 use bytes::Bytes;
-use kvorum_model::{Command, Content, LogEntry, Origin, PutRequest, SessionRef};
+use kvorum_model::{Command, LogEntry, Origin, PutRequest, SessionRef};
 use kvorum_store::MemStore;
 
 use super::{Applied, ApplyEntry, Options, Payload, StateMachine};
@@ -46,7 +46,7 @@ fn timed(index: u64, time_ms: u64, session: Option<SessionRef>, command: Command
         origin,
         session,
         caller: None,
-        content: command.into(),
+        command,
     };
     ApplyEntry {
         index,

@@ -119,7 +119,7 @@ fn writes_a_log() {
             origin: Origin::default(),
             session,
             caller,
-            content: command.into(),
+            command,
         };
         let (command, configuration) = match rng.below(30) {
             0 => (Bytes::new(), Bytes::new()),

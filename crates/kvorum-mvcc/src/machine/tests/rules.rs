@@ -417,7 +417,7 @@ fn an_unknown_command_stops_the_node_unless_it_is_skipped_on_all() {
         },
         session: None,
         caller: None,
-        content: Command::Register.into(),
+        command: Command::Register,
     }
     .encode()
     .to_vec();
@@ -609,7 +609,7 @@ fn the_cluster_is_named_once_and_members_never_come_back() {
         origin: Origin::default(),
         session: None,
         caller: None,
-        content: replace.into(),
+        command: replace,
     }
     .encode();
     let index = machine.applied().1 + 1;

@@ -10,24 +10,24 @@ use crate::{ApplyOutcome, FEATURE_LEVEL, Founding, LeaseChange, SITES, Store};
 
 type Machine = StateMachine<MemStore>;
 
-pub(super) fn entry_of(machine: &Machine, ahead: u64, content: Content) -> ApplyEntry {
+pub(super) fn entry_of(machine: &Machine, ahead: u64, command: Command) -> ApplyEntry {
     ApplyEntry {
         index: machine.applied().1 + 1 + ahead,
         term: machine.applied().0.max(1),
-        payload: Payload::Command(LogEntry::new(Origin::default(), content).encode()),
+        payload: Payload::Command(LogEntry::new(Origin::default(), command).encode()),
     }
 }
 
-pub(super) fn commit(machine: &mut Machine, content: impl Into<Content>) -> ApplyOutcome {
-    machine.apply(&[entry_of(machine, 0, content.into())]).unwrap()
+pub(super) fn commit(machine: &mut Machine, command: Command) -> ApplyOutcome {
+    machine.apply(&[entry_of(machine, 0, command)]).unwrap()
 }
 
 pub(super) fn state(machine: &Machine) -> Following {
     Following::clone(&machine.reader().view().following().unwrap_or_default())
 }
 
-pub(super) fn part(step: Step, sequence: u64) -> Content {
-    Content::StandbyPart(step.parts(sequence, usize::MAX).remove(0))
+pub(super) fn part(step: Step, sequence: u64) -> Command {
+    Command::StandbyPart(step.parts(sequence, usize::MAX).remove(0))
 }
 
 fn step(machine: &mut Machine, step: SiteStep) -> ApplyOutcome {
@@ -127,8 +127,8 @@ pub(super) fn copy_of(machine: &Machine) -> Machine {
 #[test]
 fn pages_end_at_checkpoints_and_give_the_same_history_with_its_times() {
     let (mut source, mut standby) = pair();
-    commit(&mut source, Content::WallClock { unix_ms: 5000 });
-    commit(&mut standby, Content::WallClock { unix_ms: 9000 });
+    commit(&mut source, Command::WallClock { unix_ms: 5000 });
+    commit(&mut standby, Command::WallClock { unix_ms: 9000 });
     for number in 0..100 {
         write(&mut source, &format!("key{}", number % 7), 100);
     }
@@ -176,7 +176,7 @@ fn elect(machine: &mut Machine, boot: u64) {
     let entry = ApplyEntry {
         index: machine.applied().1 + 1,
         term: machine.applied().0 + 1,
-        payload: Payload::Command(LogEntry::new(origin, Content::WallClock { unix_ms: 1 }).encode()),
+        payload: Payload::Command(LogEntry::new(origin, Command::WallClock { unix_ms: 1 }).encode()),
     };
     machine.apply(&[entry]).unwrap();
 }
@@ -369,22 +369,22 @@ fn compacted_or_huge_revisions_need_a_snapshot_which_keeps_the_cluster() {
     // One member applies all of it as one batch, and another one entry by entry.
     let mut other = copy_of(&standby);
     let sequence = state(&standby).sequence;
-    let contents = [
-        Command::Register.into(),
+    let commands = [
+        Command::Register,
         part(Step::Site(SiteStep::Stage(0, snapshot(&source).into())), sequence),
         part(Step::Site(installation()), sequence + 1),
-        Command::Register.into(),
+        Command::Register,
     ];
     let entries = (0..)
-        .zip(&contents)
-        .map(|(ahead, content)| entry_of(&other, ahead, content.clone()));
+        .zip(&commands)
+        .map(|(ahead, command)| entry_of(&other, ahead, command.clone()));
     let outcome = other.apply(&entries.collect::<Vec<_>>()).unwrap();
     assert_eq!(
         outcome.events.last().map(|events| events.revision),
         Some(revision)
     );
-    for content in contents {
-        commit(&mut standby, content);
+    for command in commands {
+        commit(&mut standby, command);
     }
     let standby = copy_of(&standby);
     assert_eq!(
@@ -530,7 +530,7 @@ fn standby_gets_the_changes_and_times_that_were_compacted_a_moment_ago() {
     for round in 1..=3 {
         commit(
             &mut source,
-            Content::WallClock {
+            Command::WallClock {
                 unix_ms: round * 1000,
             },
         );
@@ -542,8 +542,8 @@ fn standby_gets_the_changes_and_times_that_were_compacted_a_moment_ago() {
             prev_kv: false,
         };
         let batch = [
-            entry_of(&source, 0, Command::DeleteRange(delete).into()),
-            entry_of(&source, 1, Command::Compact(source.revision() + 1).into()),
+            entry_of(&source, 0, Command::DeleteRange(delete)),
+            entry_of(&source, 1, Command::Compact(source.revision() + 1)),
         ];
         source.apply(&batch).unwrap();
         while source.remove_now().unwrap() {}

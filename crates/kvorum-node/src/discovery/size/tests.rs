@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used)]
 
-use kvorum_model::{Command, LogEntry, Origin, Reply, Setting};
+use kvorum_model::{LogEntry, Origin, Reply};
 use kvorum_mvcc::{ApplyEntry, MemStore, Options, Payload, SnapshotSink, StateMachine, Store};
 
 use super::*;
@@ -21,21 +21,21 @@ impl Member {
     }
 
     /// Returns the size afterwards.
-    fn apply(&mut self, content: Content) -> Option<usize> {
+    fn apply(&mut self, command: Command) -> Option<usize> {
         let entry = ApplyEntry {
             index: self.0.applied().1 + 1,
             term: 1,
-            payload: Payload::Command(LogEntry::new(Origin::default(), content).encode()),
+            payload: Payload::Command(LogEntry::new(Origin::default(), command).encode()),
         };
         assert_eq!(self.0.apply(&[entry]).unwrap().replies[0].result, Ok(Reply::Done));
         self.size()
     }
 
     fn raise(&mut self, level: u32) -> Option<usize> {
-        self.apply(Command::ClusterSetting(Setting::FeatureLevel(level)).into())
+        self.apply(Command::ClusterSetting(Setting::FeatureLevel(level)))
     }
 
-    fn entry(&self, size: usize) -> Content {
+    fn entry(&self, size: usize) -> Command {
         Size::set(&self.0.cluster(), size)
     }
 
@@ -58,7 +58,7 @@ impl Member {
 fn size_is_a_reserved_id_only_below_level_7() {
     assert_eq!(
         Member::at_level(6).entry(3),
-        Command::RemoveMember(0xff55_5100_0000_0103).into()
+        Command::RemoveMember(0xff55_5100_0000_0103)
     );
     let mut member = Member::at_level(7);
     let version = member.0.cluster_version();
@@ -71,7 +71,7 @@ fn size_is_a_reserved_id_only_below_level_7() {
 fn the_latest_size_counts_also_if_an_older_command_arrives_late() {
     for (before, after) in [(6, 6), (6, 7), (7, 7)] {
         let mut member = Member::at_level(before);
-        assert_eq!(member.apply(Command::RemoveMember(u64::MAX).into()), None);
+        assert_eq!(member.apply(Command::RemoveMember(u64::MAX)), None);
         let first = in_readable_form(
             &member.0.cluster(),
             ClusterSize {
@@ -107,7 +107,7 @@ fn size_outlasts_restart_snapshot_and_forcing_but_not_a_restore() {
         member.apply(member.entry(3));
         member.raise(7);
         let forcing = Command::Batch(vec![Command::RemoveMember(2), reserved_ids::record_forcing(1, 4)]);
-        assert_eq!(member.apply(forcing.into()), Some(3));
+        assert_eq!(member.apply(forcing), Some(3));
         assert_eq!(member.restarted().size(), Some(3));
         let mut copy = member.through_snapshot();
         assert_eq!(copy.size(), Some(3));
@@ -122,6 +122,6 @@ fn size_in_a_reserved_id_replaces_a_note() {
     let mut member = Member::at_level(7);
     member.apply(member.entry(5));
     let command = crate::reserved_ids::record_size(Size::next(&member.0.cluster(), 3));
-    assert_eq!(member.apply(command.into()), Some(3));
+    assert_eq!(member.apply(command), Some(3));
     assert_eq!(member.apply(member.entry(1)), Some(1));
 }

@@ -12,7 +12,7 @@ fn command(seq: u64) -> Bytes {
         boot: 3,
         seq,
     };
-    LogEntry::new(origin, Command::Register.into()).encode()
+    LogEntry::new(origin, Command::Register).encode()
 }
 
 fn forward_id(number: Token) -> ForwardId {

@@ -4,7 +4,7 @@
 //! later. So the replay of a standby goes by the times in the primary's pages. It ends at the first later revision, or at the proof
 //! that there was none. Without either, the user gets a warning.
 
-use kvorum_model::{Content, Revision};
+use kvorum_model::{Command, Revision};
 use kvorum_mvcc::follow::{Following, Phase, SiteStep, Step, preview};
 use kvorum_mvcc::site::{Order, Role, Site};
 use kvorum_mvcc::{LsmStore, ReadView, StoreError};
@@ -34,7 +34,7 @@ impl Cutoff {
     pub fn ends_before(
         &mut self,
         view: &ReadView<LsmStore>,
-        content: Option<&Content>,
+        command: Option<&Command>,
         written_ms: u64,
         wanted_ms: u64,
     ) -> Result<bool, StoreError> {
@@ -43,7 +43,7 @@ impl Cutoff {
         let Some(site) = following.as_deref().and_then(copying_site) else {
             return Ok(is_later);
         };
-        let Some(Content::StandbyPart(part)) = content else {
+        let Some(Command::StandbyPart(part)) = command else {
             return Ok(false);
         };
         let Some(step) = preview::next_step(view, part)? else {

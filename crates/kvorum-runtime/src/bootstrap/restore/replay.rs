@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::io::BufReader;
 
 use kvorum_backup::{Archive, BaseReader, Catalog, ChangesReader, Plan, Point, Stop};
-use kvorum_model::{Command, Content, LogEntry, Revision};
+use kvorum_model::{Command, LogEntry, Revision};
 use kvorum_mvcc::follow::preview;
 use kvorum_mvcc::{LsmStore, MemoryLimit, ReadView, SnapshotSink, StateMachine, StoreError};
 use kvorum_node::ApplyDriver;
@@ -15,7 +15,7 @@ use kvorum_raft::{Entry, EntryKind};
 use super::cutoff::Cutoff;
 use super::saved::read_frames;
 use super::{Error, ErrorKind, Progress};
-use crate::backup::{content_of, point_of};
+use crate::backup::{command_of, point_of};
 use crate::clock;
 
 /// At most so many entries, or about so many bytes of them, are applied as one batch.
@@ -152,14 +152,14 @@ impl Replay {
         };
         let mut decoded =
             LogEntry::decode(entry.data.clone()).map_err(|error| ErrorKind::Damaged.because(error))?;
-        let Content::StandbyPart(part) = &decoded.content else {
+        let Command::StandbyPart(part) = &decoded.command else {
             return Ok(None);
         };
         let Some(shortened) = preview::shorten_page(&self.machine().reader().view(), part, last)? else {
             return Ok(None);
         };
 
-        decoded.content = Content::StandbyPart(shortened);
+        decoded.command = Command::StandbyPart(shortened);
         entry.data = decoded.encode();
         Ok(Some(entry))
     }
@@ -200,14 +200,14 @@ impl Replay {
             && bytes < BATCH_BYTES
             && let Some(entry) = self.pending.front()
         {
-            let content = content_of(entry);
-            let is_compaction = matches!(content, Some(Content::Command(Command::Compact(_))));
-            let (offset_ms, written_ms) = time_of(entry, content.as_ref(), self.offset_ms);
+            let command = command_of(entry);
+            let is_compaction = matches!(command, Some(Command::Compact(_)));
+            let (offset_ms, written_ms) = time_of(entry, command.as_ref(), self.offset_ms);
             let is_later = match stop {
                 Stop::Time { after, wall_ms } if entry.index > after => {
                     let view = self.driver.machine().reader().view();
                     self.cutoff
-                        .ends_before(&view, content.as_ref(), written_ms, wall_ms)?
+                        .ends_before(&view, command.as_ref(), written_ms, wall_ms)?
                 }
                 _ => false,
             };
@@ -217,7 +217,7 @@ impl Replay {
             (self.offset_ms, bytes) = (offset_ms, bytes + entry.data.len());
             batch.extend(self.pending.pop_front());
             // An entry of a standby can make many revisions, and the cutoff must see its effect.
-            if matches!(content, Some(Content::StandbyPart(_))) {
+            if matches!(command, Some(Command::StandbyPart(_))) {
                 break;
             }
         }
@@ -254,15 +254,15 @@ impl Replay {
 }
 
 /// The offset of the wall clock after an entry, and when the entry was written: 0 if it changes no data, `u64::MAX` if that is not known.
-fn time_of(entry: &Entry, content: Option<&Content>, offset_ms: Option<i64>) -> (Option<i64>, u64) {
+fn time_of(entry: &Entry, command: Option<&Command>, offset_ms: Option<i64>) -> (Option<i64>, u64) {
     let Some(time_ms) = LogEntry::peek_time(&entry.data)
         .ok()
         .filter(|_| entry.kind == EntryKind::Command)
     else {
         return (offset_ms, 0);
     };
-    let offset_ms = match content {
-        Some(Content::WallClock { unix_ms }) => Some(unix_ms.wrapping_sub(time_ms) as i64),
+    let offset_ms = match command {
+        Some(Command::WallClock { unix_ms }) => Some(unix_ms.wrapping_sub(time_ms) as i64),
         _ => offset_ms,
     };
     (
