@@ -4,9 +4,7 @@ use std::io::Write;
 use std::net::{Shutdown, TcpListener, TcpStream};
 
 use bytes::Bytes;
-use kvorum_node::{
-    ForwardId, LaneMessage, LeaseAnswer, LeaseAsk, PeerBody, PeerMessage, Refusal, TermBody, TermMessage,
-};
+use kvorum_node::{ForwardId, LeaseAnswer, LeaseAsk, PeerBody, PeerMessage, Refusal, TermBody};
 use kvorum_proto::kvorum::v1 as wire;
 use kvorum_raft::{
     AppendResult, ConfigEntry, Configuration, Entry, EntryKind, LogId, Message, MessageBody, ReadId,
@@ -286,12 +284,12 @@ fn peer_message_examples() -> Vec<Vec<u8>> {
     let encode = |body| PeerMessage { from: 1, to: 2, body }.encode().to_vec();
     raft.into_iter()
         .chain(others)
-        .map(encode)
         .chain(term_messages())
+        .map(encode)
         .collect()
 }
 
-fn term_messages() -> [Vec<u8>; 6] {
+fn term_messages() -> [PeerBody; 6] {
     let id = ForwardId { boot: 5, number: 6 };
     let commands = vec![Bytes::from_static(b"one"), Bytes::from_static(b"two")];
     let bodies = [
@@ -305,22 +303,14 @@ fn term_messages() -> [Vec<u8>; 6] {
         TermBody::Room(kvorum_node::DiskRoom::default()),
         TermBody::Abandon(6),
     ];
-    bodies.map(|body| {
-        let message = TermMessage {
-            from: 1,
-            to: 2,
-            term: 3,
-            body,
-        };
-        LaneMessage::Term(message).encode().to_vec()
-    })
+    bodies.map(|body| PeerBody::InTerm { term: 3, body })
 }
 
 fn peer_message(input: &[u8]) -> bool {
-    let Ok(message) = LaneMessage::decode(Bytes::copy_from_slice(input)) else {
+    let Ok(message) = PeerMessage::decode(Bytes::copy_from_slice(input)) else {
         return false;
     };
-    assert_eq!(LaneMessage::decode(message.encode()), Ok(message));
+    assert_eq!(PeerMessage::decode(message.encode()), Ok(message));
     true
 }
 

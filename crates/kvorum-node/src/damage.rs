@@ -4,7 +4,7 @@
 //! old, or empty if the store could not be opened. The runtime fetches a snapshot from one of [`Rebuild::sources`]. The
 //! snapshot stays staged until the own log has its last entry as committed, and is then installed like a leader's.
 
-use kvorum_raft::{Index, LogId, MemberId, Micros, SnapshotMeta};
+use kvorum_raft::{Index, LogId, MemberId, SnapshotMeta};
 
 use crate::interface::{Effect, Staged};
 use crate::node::{Context, Node};
@@ -34,17 +34,12 @@ pub(crate) struct Damage {
 }
 
 impl Node {
-    /// The store is damaged. From now on the applier drops all work except [`Effect::Install`] and [`Effect::DropStaged`].
-    /// The next [`Input::Installed`](crate::Input::Installed) ends that.
-    pub fn store_damaged(&mut self, now: Micros, out: &mut Vec<Effect>) {
-        let context = &mut self.context(now, out);
+    pub(crate) fn store_damaged(&mut self, context: &mut Context<'_>) {
         self.with_raft(context, |raft, now, effects| raft.state_damaged(now, effects));
         self.refuse_if_damaged(context);
     }
 
-    /// The snapshot that was fetched for a [`Rebuild`] is complete, verified and staged. It ends at `last`.
-    pub fn rebuild_received(&mut self, now: Micros, staged: Staged, last: LogId, out: &mut Vec<Effect>) {
-        let context = &mut self.context(now, out);
+    pub(crate) fn rebuild_received(&mut self, context: &mut Context<'_>, staged: Staged, last: LogId) {
         if let Some((older, _)) = self.damage.staged.replace((staged, last)) {
             context.out.push(Effect::DropStaged(older));
         }

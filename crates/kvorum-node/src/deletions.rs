@@ -17,7 +17,7 @@ use rustc_hash::FxHashMap;
 
 use self::budget::Budget;
 pub use self::budget::DiskRoom;
-use crate::interface::{Effect, WriteFailure};
+use crate::interface::WriteFailure;
 use crate::node::{Context, Node};
 use crate::wire::{Refusal, TermBody};
 use crate::writes::Gathered;
@@ -46,7 +46,7 @@ struct Measuring {
     is_requested: bool,
 }
 
-/// Commands that delete ranges, and wait for [`Node::measured`].
+/// Commands that delete ranges, and wait for [`Input::Measured`](crate::Input::Measured).
 #[derive(Debug)]
 pub struct Unmeasured {
     commands: Vec<(Origin, Command)>,
@@ -108,14 +108,7 @@ impl Node {
         })
     }
 
-    /// The result of [`Unmeasured::measure`].
-    pub fn measured(&mut self, now: Micros, measured: Measured, out: &mut Vec<Effect>) {
-        let context = &mut self.context(now, out);
-        self.end_measuring(context, measured);
-        self.end_step(context);
-    }
-
-    fn end_measuring(&mut self, context: &mut Context<'_>, measured: Measured) {
+    pub(crate) fn end_measuring(&mut self, context: &mut Context<'_>, measured: Measured) {
         self.deletions.measured = measured;
         self.deletions.measuring = None;
         self.propose_gathered(context);
@@ -199,7 +192,7 @@ impl Node {
             self.deletions.report_at = self.now + REPORT_INTERVAL;
             for member in self.raft.latest_configuration().members() {
                 if member != self.id() && self.raft.latest_configuration().is_voter(member) {
-                    self.send_in_term(member, self.raft.term(), TermBody::Room(room));
+                    self.send_in_term(context, member, self.raft.term(), TermBody::Room(room));
                 }
             }
         }

@@ -153,7 +153,7 @@ impl Node {
             match bound {
                 Some(binding) => {
                     let id = self.forward_id(number);
-                    self.send_in_term(leader, binding.term, TermBody::Forward { id, commands });
+                    self.send_in_term(context, leader, binding.term, TermBody::Forward { id, commands });
                 }
                 None => context.send(leader, PeerBody::Forward { id: number, commands }),
             }
@@ -314,13 +314,13 @@ impl Node {
         });
         // FW6: the callers retry, so a slow leader would otherwise spend all its time on attempts that have timed out.
         for (leader, term, number) in abandoned {
-            self.send_in_term(leader, term, TermBody::Abandon(number));
+            self.send_in_term(context, leader, term, TermBody::Abandon(number));
         }
         context.fail(seqs(&unknown), WriteFailure::LeaderLost);
     }
 
     /// Recalls the forwards whose answer is overdue. Called at each sweep, which repeats a recall that was lost.
-    pub(crate) fn recall_forwards(&mut self) {
+    pub(crate) fn recall_forwards(&mut self, context: &mut Context<'_>) {
         let term = self.raft.term();
         let now = self.now;
         let overdue = self
@@ -331,7 +331,7 @@ impl Node {
             .find_map(|(number, forward)| (*forward.recall_due(term)? <= now).then_some(*number));
         if let Some(number) = overdue {
             let leader = self.forwards.by_number[&number].leader;
-            self.send_in_term(leader, term, TermBody::Recall(self.forward_id(number)));
+            self.send_in_term(context, leader, term, TermBody::Recall(self.forward_id(number)));
         }
     }
 
@@ -374,12 +374,18 @@ impl Node {
     }
 
     /// FW3. A forward that waits for the log here keeps its place: the sender repeats the recall.
-    pub(crate) fn recall_received(&mut self, from: MemberId, term: Term, up_to: ForwardId) {
+    pub(crate) fn recall_received(
+        &mut self,
+        context: &mut Context<'_>,
+        from: MemberId,
+        term: Term,
+        up_to: ForwardId,
+    ) {
         if self.raft.is_leader() && term == self.raft.term() && !self.writes.has_gathered(from, up_to.number)
         {
             self.recalls.insert(from, term, up_to);
             let last = self.raft.last().index;
-            self.send_in_term(from, term, TermBody::Recalled { up_to, last });
+            self.send_in_term(context, from, term, TermBody::Recalled { up_to, last });
         }
     }
 }

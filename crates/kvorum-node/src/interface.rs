@@ -7,7 +7,8 @@ use kvorum_model::{MemberRecord, Revision, Secret};
 use kvorum_mvcc::{ClusterState, LeaseChange, LeaseRecord, Terms};
 use kvorum_raft::{Entry, Index, LogId, MemberId, Message, Micros, Persist, Seq, SnapshotMeta, Token};
 
-use crate::wire::{LeaseAnswer, LeaseAsk, PeerMessage};
+use crate::deletions::Measured;
+use crate::wire::{LeaseAnswer, LeaseAsk, PeerBody, PeerMessage};
 
 /// Settings of one replica.
 #[derive(Clone, Debug)]
@@ -316,6 +317,20 @@ pub enum Input {
         /// Forwards that never were handed to a connection, nor will be.
         unsent: Vec<Token>,
     },
+    /// The connections of this peer have closed, and each of its addresses refused a new one (EL15).
+    PeerRefused(MemberId),
+    /// The result of [`Unmeasured::measure`](crate::Unmeasured::measure).
+    Measured(Measured),
+    /// The store is damaged. From now on the applier drops all work except [`Effect::Install`] and [`Effect::DropStaged`].
+    /// The next [`Input::Installed`] ends that.
+    StoreDamaged,
+    /// The snapshot that was fetched for a [`Rebuild`](crate::Rebuild) is complete, verified and staged.
+    RebuildReceived {
+        /// Its place on the stage.
+        staged: Staged,
+        /// Its last entry.
+        last: LogId,
+    },
     /// This member is about to stop: what was not handed on will not be.
     Stopping,
     /// Whether the log can still claim space for entries that need it.
@@ -414,4 +429,14 @@ pub enum Effect {
     Removed,
     /// This member must stop at once.
     Fatal(String),
+}
+
+impl Effect {
+    /// Puts the effects of several steps into the order in which the shell carries them out: messages of a term go last.
+    /// So a large forward does not delay the acknowledgements that share its lane.
+    pub fn arrange(effects: &mut [Effect]) {
+        effects.sort_by_key(|effect| {
+            matches!(effect, Effect::Send(message) if matches!(message.body, PeerBody::InTerm { .. }))
+        });
+    }
 }

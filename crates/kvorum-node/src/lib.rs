@@ -5,8 +5,8 @@
 //! server, inline with scheduled completions in the simulator, the same code in both. Only recovery
 //! ([`recovery`]) reads directly.
 //!
-//! Modules: `writes` (proposals, outcomes), `forwards` (writes on their way to the leader), `term_messages` (what only
-//! newer peers read), `pacing` (backpressure), `callers` (canceled writes), `reads` (the read gate), `leases`
+//! Modules: `writes` (proposals, outcomes), `forwards` (writes on their way to the leader), `term_messages` (what is
+//! valid in one term), `pacing` (backpressure), `callers` (canceled writes), `reads` (the read gate), `leases`
 //! (renewals and questions) with `lessor` (when leases end), `readiness` (what may be answered after a start),
 //! `membership` (changes, records, promotion), `upgrade` (when the feature level rises), `reserved_ids` (facts that every version stores),
 //! `installs` (received snapshots), `housekeeping` (sessions, compaction, digests), `clock` (cluster time), `wire` (peer messages),
@@ -67,7 +67,4 @@ pub use readiness::Readiness;
 pub use retention::Setback;
 pub use status::{NodeStatus, PeerStatus};
 pub use upgrade::Upgrade;
-pub use wire::{
-    ForwardId, Lane, LaneMessage, LeaseAnswer, LeaseAsk, PeerBody, PeerMessage, Refusal, TermBody,
-    TermMessage, WireError,
-};
+pub use wire::{ForwardId, Lane, LeaseAnswer, LeaseAsk, PeerBody, PeerMessage, Refusal, TermBody, WireError};

@@ -254,7 +254,7 @@ impl Node {
     }
 
     /// Begins a step at `now`.
-    pub(crate) fn context<'a>(&mut self, now: Micros, out: &'a mut Vec<Effect>) -> Context<'a> {
+    fn context<'a>(&mut self, now: Micros, out: &'a mut Vec<Effect>) -> Context<'a> {
         self.now = self.now.max(now);
         Context {
             now: self.now,
@@ -332,6 +332,12 @@ impl Node {
                 self.pacing.note_report(peer, 0, self.now);
                 self.step_raft(context, kvorum_raft::Input::Unreachable(peer));
             }
+            Input::PeerRefused(peer) => self.with_raft(context, |raft, now, effects| {
+                raft.connection_refused(now, peer, effects)
+            }),
+            Input::Measured(measured) => self.end_measuring(context, measured),
+            Input::StoreDamaged => self.store_damaged(context),
+            Input::RebuildReceived { staged, last } => self.rebuild_received(context, staged, last),
             Input::Stopping => {
                 self.stop_delaying(context);
                 self.stop_holding(context);
@@ -346,7 +352,7 @@ impl Node {
     }
 
     /// What follows each input.
-    pub(crate) fn end_step(&mut self, context: &mut Context<'_>) {
+    fn end_step(&mut self, context: &mut Context<'_>) {
         self.release_delayed(context);
         self.follow_role(context);
         self.end_idleness();
@@ -392,6 +398,7 @@ impl Node {
             PeerBody::LeaseCalls { id, calls } => self.lease_calls_heard(context, from, id, &calls),
             PeerBody::LeaseAnswers { id, answers } => self.lease_answers_heard(context, id, answers),
             PeerBody::LeaseRefused { id } => self.lease_calls_refused(id),
+            PeerBody::InTerm { term, body } => self.term_message(context, from, term, body),
         }
     }
 
@@ -487,8 +494,8 @@ impl Node {
         self.settle_writes(context);
         self.expire_forwards(context);
         self.canceled.forget_expired(self.now);
-        self.recall_forwards();
-        self.announce_succession();
+        self.recall_forwards(context);
+        self.announce_succession(context);
         self.refresh_pacing();
         self.refresh_deletions(context);
         self.measure_lags(context);

@@ -8,7 +8,7 @@ mod term;
 use bytes::{Buf, Bytes};
 use kvorum_raft::{Index, MemberId, Message, MessageBody, Micros, Term, Token};
 
-pub use self::term::{ForwardId, LaneMessage, TermBody, TermMessage};
+pub use self::term::{ForwardId, TermBody};
 
 const VERSION: u8 = 1;
 const RAFT: u8 = 1;
@@ -90,6 +90,13 @@ pub enum PeerBody {
     },
     /// The time since the sender's oldest unapplied entry was committed. 0 withdraws an earlier report.
     Lag(Micros),
+    /// A message between the leader of a term and another member.
+    InTerm {
+        /// The leader's term.
+        term: Term,
+        /// What it says.
+        body: TermBody,
+    },
 }
 
 /// What a caller asks about a lease.
@@ -157,7 +164,19 @@ impl PeerMessage {
     pub fn forward(&self) -> Option<Token> {
         match self.body {
             PeerBody::Forward { id, .. } => Some(id),
+            PeerBody::InTerm {
+                body: TermBody::Forward { id, .. },
+                ..
+            } => Some(id.number),
             _ => None,
+        }
+    }
+
+    /// Whether a peer can read it, by the feature level in that peer's Hello.
+    pub fn is_readable_at(&self, feature_level: u32) -> bool {
+        match &self.body {
+            PeerBody::InTerm { body, .. } => feature_level >= body.feature_level(),
+            _ => true,
         }
     }
 
@@ -173,6 +192,7 @@ impl PeerMessage {
             | PeerBody::LeaseCalls { .. }
             | PeerBody::LeaseAnswers { .. }
             | PeerBody::LeaseRefused { .. } => Lane::Control,
+            PeerBody::InTerm { body, .. } => body.lane(),
             _ => Lane::Bulk,
         }
     }
@@ -190,6 +210,7 @@ impl PeerMessage {
             PeerBody::LeaseAnswers { .. } => LEASE_ANSWERS,
             PeerBody::LeaseRefused { .. } => LEASE_REFUSED,
             PeerBody::Lag(_) => LAG,
+            PeerBody::InTerm { body, .. } => body.kind(),
         };
         out.extend_from_slice(&[VERSION, kind]);
         out.extend_from_slice(&self.from.to_le_bytes());
@@ -234,6 +255,10 @@ impl PeerMessage {
             }
             PeerBody::Lag(lag) => out.extend_from_slice(&lag.to_le_bytes()),
             PeerBody::LeaseRefused { id } => out.extend_from_slice(&id.to_le_bytes()),
+            PeerBody::InTerm { term, body } => {
+                out.extend_from_slice(&term.to_le_bytes());
+                body.put(&mut out);
+            }
         }
         out.into()
     }
@@ -294,6 +319,10 @@ impl PeerMessage {
             LEASE_REFUSED => PeerBody::LeaseRefused {
                 id: take_u64(&mut bytes)?,
             },
+            _ if term::KINDS.contains(&kind) => PeerBody::InTerm {
+                term: take_u64(&mut bytes)?,
+                body: TermBody::take(kind, &mut bytes)?,
+            },
             _ => return Err(WireError::Newer { version, kind }),
         };
         if bytes.is_empty() {
@@ -314,8 +343,12 @@ impl PeerMessage {
                 },
                 PeerBody::LeaseCalls { calls, .. } => 8 + calls.len() * 17,
                 PeerBody::LeaseAnswers { answers, .. } => 8 + answers.len() * 20,
-                PeerBody::Forward { commands, .. } => 8 + commands.iter().map(|c| c.len() + 4).sum::<usize>(),
-                _ => 32,
+                PeerBody::Forward { commands, .. }
+                | PeerBody::InTerm {
+                    body: TermBody::Forward { commands, .. },
+                    ..
+                } => 24 + commands.iter().map(|c| c.len() + 4).sum::<usize>(),
+                _ => 40,
             }
     }
 }

@@ -2,26 +2,21 @@
 
 use std::sync::Arc;
 
-use kvorum_node::{DiskRoom, Input, Measured, Staged, TermMessage};
-use kvorum_raft::LogId;
+use kvorum_node::{DiskRoom, Input};
 
 /// Passes an input to the replica.
 pub type InputSender = Arc<dyn Fn(Input) + Send + Sync>;
 
-/// What the replica's mailbox carries beside the requests of clients.
+/// What the replica's mailbox carries beside the requests of clients: an input, or a fact that has no effects by itself.
 #[derive(Debug)]
 #[allow(clippy::large_enum_variant)] // Nearly all notices are inputs; a box would cost each of them an allocation.
 pub(crate) enum Notice {
     Input(Input),
-    /// See [`kvorum_node::Node::receive_term_message`].
-    TermMessage(TermMessage),
     /// See [`kvorum_node::Node::peer_connected`].
     PeerConnected {
         peer: u64,
         feature_level: u32,
     },
-    /// See [`kvorum_node::Node::peer_refused`].
-    PeerRefused(u64),
     /// See [`kvorum_node::Node::note_space`].
     Space {
         free_bytes: u64,
@@ -29,8 +24,6 @@ pub(crate) enum Notice {
     },
     /// See [`kvorum_node::Node::note_room`].
     Room(DiskRoom),
-    /// See [`kvorum_node::Node::measured`].
-    Measured(Measured),
     /// See [`kvorum_node::Node::note_full_peers`].
     FullPeers(Vec<u64>),
     /// See [`kvorum_node::Node::note_writable`].
@@ -39,13 +32,6 @@ pub(crate) enum Notice {
     SnapshotProgress(u64),
     /// See [`kvorum_node::Node::keep_log`].
     KeepLog(u64),
-    /// See [`kvorum_node::Node::store_damaged`].
-    StoreDamaged,
-    /// See [`kvorum_node::Node::rebuild_received`].
-    RebuildReceived {
-        staged: Staged,
-        last: LogId,
-    },
 }
 
 /// Passes a notice to the replica. Notices and inputs of one thread stay in order.

@@ -41,7 +41,7 @@ use kvorum_api::metrics::{Metrics, PeerMetrics};
 use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_mvcc::ClusterState;
 use kvorum_node::peers::{Dialer, Hello, Links, REMOVED_PEER_GRACE, Rejection, are_same_addresses};
-use kvorum_node::{Input, Lane, LaneMessage, PeerBody, PeerMessage};
+use kvorum_node::{Input, Lane, PeerBody, PeerMessage};
 use kvorum_proto::Outcome;
 use kvorum_proto::kvorum::v1::peer_client::PeerClient;
 use kvorum_proto::kvorum::v1::{
@@ -98,8 +98,8 @@ struct Peer {
     addresses: Vec<String>,
     peer_metrics: Arc<PeerMetrics>,
     answers: Arc<Answers>,
-    control: mpsc::Sender<LaneMessage>,
-    bulk: mpsc::Sender<LaneMessage>,
+    control: mpsc::Sender<PeerMessage>,
+    bulk: mpsc::Sender<PeerMessage>,
     tasks: [JoinHandle<()>; 2],
 }
 
@@ -290,12 +290,12 @@ impl PeerNet {
     }
 
     /// Queues a message. If its receiver is unknown or too slow, drops the message and reports that to the replica.
-    pub fn send(&self, message: LaneMessage) {
+    pub fn send(&self, message: PeerMessage) {
         if let Some(message) = self.queue(message) {
             self.shared
-                .note_unsent(message.receiver(), std::slice::from_ref(&message));
+                .note_unsent(message.to, std::slice::from_ref(&message));
             (self.shared.inbox)(Input::Unreachable {
-                peer: message.receiver(),
+                peer: message.to,
                 handed: 0,
                 unsent: message.forward().into_iter().collect(),
             });
@@ -303,14 +303,12 @@ impl PeerNet {
     }
 
     /// Queues a message for its peer. Gives the message back if the peer is unknown or the queue is full.
-    fn queue(&self, message: LaneMessage) -> Option<LaneMessage> {
+    fn queue(&self, message: PeerMessage) -> Option<PeerMessage> {
         let peers = self.shared.peers.read().expect("no panic while held");
-        let Some(peer) = peers.get(&message.receiver()) else {
+        let Some(peer) = peers.get(&message.to) else {
             return Some(message);
         };
-        if let LaneMessage::Peer(message) = &message {
-            note_message(&self.shared.metrics, message);
-        }
+        note_message(&self.shared.metrics, &message);
         if is_heartbeat(&message) {
             peer.peer_metrics.heartbeat_sent();
         }
@@ -449,15 +447,12 @@ impl PeerNet {
     }
 }
 
-fn is_heartbeat(message: &LaneMessage) -> bool {
-    let LaneMessage::Peer(message) = message else {
-        return false;
-    };
+fn is_heartbeat(message: &PeerMessage) -> bool {
     matches!(&message.body, PeerBody::Raft(raft) if matches!(raft.body, MessageBody::Heartbeat { .. }))
 }
 
 /// Counts messages that were dropped.
-pub(super) fn note_unsent(metrics: &Metrics, peer_metrics: &PeerMetrics, messages: &[LaneMessage]) {
+pub(super) fn note_unsent(metrics: &Metrics, peer_metrics: &PeerMetrics, messages: &[PeerMessage]) {
     peer_metrics.send_failures.add(messages.len() as u64);
     let heartbeats = messages.iter().filter(|message| is_heartbeat(message)).count();
     metrics.heartbeat_failures.add(heartbeats as u64);
@@ -473,7 +468,7 @@ impl Shared {
         self.peers.read().expect("no panic while held").is_empty()
     }
 
-    fn note_unsent(&self, peer: u64, messages: &[LaneMessage]) {
+    fn note_unsent(&self, peer: u64, messages: &[PeerMessage]) {
         note_unsent(&self.metrics, &self.metrics.peers.of(peer), messages);
     }
 }

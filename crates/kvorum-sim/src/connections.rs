@@ -20,7 +20,7 @@ use crate::env::{Env, ProcessEvent};
 use crate::incidents::Incident;
 use crate::marks::Mark;
 use crate::network::{Frame, HostId};
-use crate::process::{End, Notice, Process};
+use crate::process::{End, Process};
 
 /// Between two looks at the connections, and at whether there is a leader.
 const LOOK_INTERVAL: Micros = 100_000;
@@ -346,7 +346,7 @@ impl Process {
         let pause = wire.dialer.pause();
         // The server also waits until the peer's own connections have closed. The core must be safe without that.
         if has_refused && !env.has_bug_in(Incident::Kill) {
-            self.notify(env, Notice::PeerRefused(peer));
+            self.push(env, Input::PeerRefused(peer));
         }
         self.after(env, pause, ProcessEvent::Dial(peer));
         match self

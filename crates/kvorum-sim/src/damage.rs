@@ -1,11 +1,11 @@
 //! A store that rots, and its rebuild from a peer, as the server's applier and rebuild task do it.
 
-use kvorum_node::Readiness;
+use kvorum_node::{Input, Readiness};
 use kvorum_raft::{Index, MemberId, Message, MessageBody, Micros};
 
 use crate::env::{Env, ProcessEvent};
 use crate::network::Frame;
-use crate::process::{Notice, Process};
+use crate::process::Process;
 use crate::trials::Trial;
 
 /// Between two requests for a snapshot.
@@ -38,7 +38,7 @@ impl Process {
         self.rot = Rot::Found;
         self.wanted.clear();
         if !env.has_bug_of(Trial::DamagedStore) {
-            self.notify(env, Notice::StoreDamaged);
+            self.push(env, Input::StoreDamaged);
         }
         self.after(env, REQUEST_INTERVAL, ProcessEvent::Rebuild);
     }

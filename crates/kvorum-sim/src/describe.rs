@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Display, Formatter};
 
-use kvorum_node::{Effect, Input, PeerBody, PeerMessage, TermBody, TermMessage};
+use kvorum_node::{Effect, Input, PeerBody, PeerMessage, TermBody};
 use kvorum_raft::{Entry, Message, MessageBody, Persist};
 
 /// Shows a value for the trace.
@@ -40,16 +40,6 @@ impl Display for Brief<'_, Message> {
     }
 }
 
-impl Display for Brief<'_, TermMessage> {
-    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        write!(f, "{}→{} t{} ", self.0.from, self.0.to, self.0.term)?;
-        match &self.0.body {
-            TermBody::Forward { id, commands } => write!(f, "forward #{} of {}", id.number, commands.len()),
-            other => write!(f, "{other:?}"),
-        }
-    }
-}
-
 impl Display for Brief<'_, PeerMessage> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         write!(f, "{}→{} ", self.0.from, self.0.to)?;
@@ -65,6 +55,12 @@ impl Display for Brief<'_, PeerMessage> {
             PeerBody::Lag(lag) => write!(f, "lag of {lag} µs"),
             PeerBody::LeaseRefused { id } => write!(f, "lease calls #{id} refused"),
             PeerBody::Digest { index, digest } => write!(f, "digest {digest:032x} at {index}"),
+            PeerBody::InTerm { term, body } => match body {
+                TermBody::Forward { id, commands } => {
+                    write!(f, "t{term} forward #{} of {}", id.number, commands.len())
+                }
+                other => write!(f, "t{term} {other:?}"),
+            },
         }
     }
 }

@@ -6,14 +6,13 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use kvorum_node::{AdminRequest, TermBody, TermMessage};
+use kvorum_node::{AdminRequest, Input, PeerBody, PeerMessage, TermBody};
 use kvorum_raft::{MemberId, Micros, Term};
 
 use crate::env::{Env, Event};
 use crate::host::Host;
 use crate::marks::Mark;
 use crate::nemesis;
-use crate::process::Notice;
 use crate::world::{Plan, Report, Script, run_with};
 
 const MS: Micros = 1000;
@@ -219,7 +218,7 @@ impl Course {
                 env.disconnect(host.id, self.leader, 0);
             } else if host.id == self.follower || self.has_bug {
                 let process = host.process_mut().expect("nothing has ended it");
-                process.notify(env, Notice::PeerRefused(self.leader));
+                process.push(env, Input::PeerRefused(self.leader));
             }
         }
     }
@@ -333,16 +332,19 @@ impl Env {
         }
     }
 
-    /// Changes a received message as a planted bug would read it. `term` is the receiver's.
-    pub(crate) fn misread(&self, message: &mut TermMessage, term: Term) {
-        match &mut message.body {
+    /// Changes a received message as a planted bug would read it. `own_term` is the receiver's.
+    pub(crate) fn misread(&self, message: &mut PeerMessage, own_term: Term) {
+        let PeerBody::InTerm { term, body } = &mut message.body else {
+            return;
+        };
+        match body {
             TermBody::Announcement(announcement) if self.has_bug_in(Incident::Freeze) => {
                 announcement.rank = u8::MAX
             }
             TermBody::Announcement(announcement) if self.has_bug_in(Incident::LeaseHolderRefuses) => {
                 announcement.uses_lease = false;
             }
-            TermBody::Forward { .. } if self.has_bug_in(Incident::LateForwards) => message.term = term,
+            TermBody::Forward { .. } if self.has_bug_in(Incident::LateForwards) => *term = own_term,
             _ => {}
         }
     }

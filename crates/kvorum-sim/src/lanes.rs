@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use kvorum_node::{Lane, LaneMessage};
+use kvorum_node::{Lane, PeerMessage};
 use kvorum_raft::Micros;
 
 use crate::network::{Frame, HostId};
@@ -82,7 +82,7 @@ impl Lanes {
 fn classify(frame: &Frame) -> (Traffic, usize) {
     match frame {
         Frame::Core(bytes) | Frame::Call(bytes) | Frame::Forward { bytes, .. } => {
-            match LaneMessage::decode(bytes.clone())
+            match PeerMessage::decode(bytes.clone())
                 .expect("it was encoded here")
                 .lane()
             {

@@ -12,10 +12,10 @@ use kvorum_mvcc::{FEATURE_LEVEL, MemView, ReadView, SnapshotReader, StateMachine
 use kvorum_node::peers::Links;
 use kvorum_node::recovery::Replica;
 use kvorum_node::{
-    AdminError, AdminReply, AdminRequest, ApplyReport, Effect, Input, LaneMessage, LeaseCall, Node, PeerBody,
-    PeerMessage, Proposal, ReadRequest, Staged, TermBody, TermMessage, WriteFailure,
+    AdminError, AdminReply, AdminRequest, ApplyReport, Effect, Input, LeaseCall, Node, PeerBody, PeerMessage,
+    Proposal, ReadRequest, Staged, TermBody, WriteFailure,
 };
-use kvorum_raft::{AppendResult, Entry, Index, LogId, MemberId, MessageBody, Micros, Term, Token};
+use kvorum_raft::{AppendResult, Entry, Index, MemberId, MessageBody, Micros, Term, Token};
 use kvorum_wal::SimDisk;
 
 use crate::bugs::Bug;
@@ -91,20 +91,10 @@ pub(crate) enum End {
     Excused,
 }
 
-/// What the other threads tell the replica.
-#[allow(clippy::large_enum_variant)] // Nearly all notices are inputs.
-pub(crate) enum Notice {
-    Input(Input),
-    TermMessage(TermMessage),
-    PeerRefused(MemberId),
-    StoreDamaged,
-    RebuildReceived(Staged, LogId),
-}
-
 /// What waits for the replica's thread.
 #[derive(Default)]
 struct Mailbox {
-    others: Vec<Notice>,
+    others: Vec<Input>,
     reads: Vec<ReadRequest>,
     leases: Vec<LeaseCall>,
     writes: Vec<Proposal>,
@@ -262,16 +252,12 @@ impl Process {
         if !report.is_routine() || self.node().awaits_applier() {
             self.wake(env);
         }
-        self.mailbox.others.push(Notice::Input(Input::Applied(report)));
+        self.mailbox.others.push(Input::Applied(report));
     }
 
     /// Puts an input into the mailbox and wakes the replica.
     pub(crate) fn push(&mut self, env: &mut Env, input: Input) {
-        self.notify(env, Notice::Input(input));
-    }
-
-    pub(crate) fn notify(&mut self, env: &mut Env, notice: Notice) {
-        self.mailbox.others.push(notice);
+        self.mailbox.others.push(input);
         self.wake(env);
     }
 
@@ -374,23 +360,11 @@ impl Process {
             return None;
         }
         self.run_at = None;
-        let now = self.clock.local(env.now);
-        for notice in std::mem::take(&mut self.mailbox.others) {
-            let (node, effects) = (&mut self.replica.node, &mut self.effects);
-            match notice {
-                Notice::Input(input) => self.step(env, input),
-                Notice::TermMessage(mut message) => {
-                    env.misread(&mut message, node.raft().term());
-                    env.note(format_args!("{} « {}", self.id, Brief(&message)));
-                    node.receive_term_message(now, message, effects);
-                }
-                Notice::PeerRefused(peer) => {
-                    env.note(format_args!("{} « {peer} refuses connections", self.id));
-                    node.peer_refused(now, peer, effects);
-                }
-                Notice::StoreDamaged => node.store_damaged(now, effects),
-                Notice::RebuildReceived(staged, last) => node.rebuild_received(now, staged, last, effects),
+        for mut input in std::mem::take(&mut self.mailbox.others) {
+            if let Input::Peer(message) = &mut input {
+                env.misread(message, self.node().raft().term());
             }
+            self.step(env, input);
         }
         if !self.mailbox.reads.is_empty() {
             let reads = std::mem::take(&mut self.mailbox.reads);
@@ -409,17 +383,14 @@ impl Process {
         }
         if let Some(deletions) = self.replica.node.take_unmeasured() {
             let measured = deletions.measure(&self.machine().reader().view());
-            self.replica.node.measured(now, measured, &mut self.effects);
+            self.step(env, Input::Measured(measured));
         }
+        Effect::arrange(&mut self.effects);
         for effect in std::mem::take(&mut self.effects) {
             env.note(format_args!("{} » {}", self.id, Brief(&effect)));
             if let Some(end) = self.carry_out(env, effect) {
                 return Some(end);
             }
-        }
-        let messages: Vec<_> = self.replica.node.take_term_messages().collect();
-        for message in messages {
-            self.send_in_term(env, message);
         }
         self.follow_role(env);
         let deadline = self.clock.world(self.node().next_deadline());
@@ -573,6 +544,15 @@ impl Process {
                 self.check_forwarded(env, commands);
                 return self.send_forward(env, message.to, *id, bytes);
             }
+            PeerBody::InTerm {
+                body: TermBody::Forward { id, commands },
+                ..
+            } => {
+                self.check_forwarded(env, commands);
+                return self.send_forward(env, message.to, id.number, bytes);
+            }
+            // Like those of the core, these may be repeated, and reach a later process.
+            PeerBody::InTerm { .. } => Frame::Core(bytes),
             PeerBody::ForwardRefused { .. } => {
                 env.reach(Mark::ForwardRefused);
                 Frame::Call(bytes)
@@ -580,21 +560,6 @@ impl Process {
             _ => Frame::Call(bytes),
         };
         self.send_frame(env, message.to, frame);
-    }
-
-    fn send_in_term(&mut self, env: &mut Env, message: TermMessage) {
-        env.note(format_args!("{} » send {}", self.id, Brief(&message)));
-        if let TermBody::Forward { commands, .. } = &message.body {
-            self.check_forwarded(env, commands);
-        }
-        let message = LaneMessage::Term(message);
-        let bytes = message.encode();
-        env.trace.bytes(&bytes);
-        match message.forward() {
-            Some(id) => self.send_forward(env, message.receiver(), id, bytes),
-            // Like those of the core, these may be repeated, and reach a later process.
-            None => self.send_frame(env, message.receiver(), Frame::Core(bytes)),
-        }
     }
 
     fn send_forward(&mut self, env: &mut Env, to: MemberId, id: Token, bytes: Bytes) {
@@ -727,7 +692,7 @@ impl Process {
     pub(crate) fn arrival(&mut self, env: &mut Env, from: HostId, frame: Frame) {
         match frame {
             Frame::Core(bytes) | Frame::Call(bytes) | Frame::Forward { bytes, .. } => {
-                match LaneMessage::decode(bytes) {
+                match PeerMessage::decode(bytes) {
                     Ok(message) if !message.is_readable_at(self.feature_level) => {
                         env.fail(format!("member {} gets a message of a newer version", self.id));
                     }
@@ -758,14 +723,10 @@ impl Process {
     }
 
     /// A peer says something.
-    fn hear(&mut self, env: &mut Env, host: HostId, message: LaneMessage) {
-        if !self.is_heard(env, host, message.sender()) {
+    fn hear(&mut self, env: &mut Env, host: HostId, message: PeerMessage) {
+        if !self.is_heard(env, host, message.from) {
             return env.disconnect(host, self.host, 100);
         }
-        let message = match message {
-            LaneMessage::Peer(message) => message,
-            LaneMessage::Term(message) => return self.notify(env, Notice::TermMessage(message)),
-        };
         match &message.body {
             PeerBody::Raft(core) if core.body == MessageBody::Removed => self.on_removal_notice(env, message),
             &PeerBody::Lag(lag) if env.has_bug_of(Trial::SlowDisk) => {

@@ -13,7 +13,7 @@ use crate::damage::{REBUILD_TERM, Rot};
 use crate::env::{Env, Event, ProcessEvent};
 use crate::marks::Mark;
 use crate::network::{Frame, HostId, SnapshotName};
-use crate::process::{Notice, Process};
+use crate::process::Process;
 use crate::store::SimStore;
 use crate::trials::Trial;
 
@@ -369,16 +369,16 @@ impl Process {
                 let staged = self.staged_count;
                 self.staged.insert(staged, machine);
                 let last = LogId { term, index };
-                let notice = match message.term {
-                    REBUILD_TERM => Notice::RebuildReceived(staged, last),
-                    _ => Notice::Input(Input::SnapshotReceived {
+                let input = match message.term {
+                    REBUILD_TERM => Input::RebuildReceived { staged, last },
+                    _ => Input::SnapshotReceived {
                         staged,
                         last,
                         terms,
                         message,
-                    }),
+                    },
                 };
-                self.notify(env, notice);
+                self.push(env, input);
                 env.transmit(
                     self.host,
                     from,

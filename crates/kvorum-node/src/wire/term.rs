@@ -1,12 +1,11 @@
-//! Messages that are valid in one term of one leader. Versions before 0.4.0 cannot read them, and never get one.
-//!
-//! They have the header of all peer messages, then the term, then the body. [`PeerBody`](super::PeerBody) is released and
-//! exhaustive, so they are a type of their own.
+//! The bodies of messages that are valid in one term of one leader. On the wire they follow the header and the term.
+
+use std::ops::RangeInclusive;
 
 use bytes::{Buf, BufMut, Bytes};
-use kvorum_raft::{Announcement, Index, MemberId, Term, Token};
+use kvorum_raft::{Announcement, Index, Token};
 
-use super::{HEADER_BYTES, Lane, PeerMessage, VERSION, WireError, put_commands, take_commands, take_u64};
+use super::{Lane, VERSION, WireError, put_commands, take_commands, take_u64};
 use crate::deletions::DiskRoom;
 
 const ANNOUNCEMENT: u8 = 10;
@@ -15,19 +14,7 @@ const RECALL: u8 = 12;
 const RECALLED: u8 = 13;
 const ROOM: u8 = 14;
 const ABANDON: u8 = 15;
-
-/// A message between the leader of `term` and another member.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TermMessage {
-    /// The sender.
-    pub from: MemberId,
-    /// The receiver.
-    pub to: MemberId,
-    /// The leader's term.
-    pub term: Term,
-    /// The content.
-    pub body: TermBody,
-}
+pub(super) const KINDS: RangeInclusive<u8> = ANNOUNCEMENT..=ABANDON;
 
 /// Names a forward. The numbers of one process ascend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,7 +25,7 @@ pub struct ForwardId {
     pub number: Token,
 }
 
-/// The content of a [`TermMessage`].
+/// What the leader of a term and another member say to each other.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TermBody {
     /// From the leader to a voter.
@@ -66,50 +53,50 @@ pub enum TermBody {
 }
 
 impl TermBody {
+    /// Members that can run this feature level read the first kinds, whatever the level of their cluster is.
+    pub(crate) const FIRST_LEVEL: u32 = 7;
+
     /// Members that can run this feature level read the body.
     pub(crate) fn feature_level(&self) -> u32 {
         match self {
             TermBody::Room(_) => 9,
             TermBody::Abandon(_) => 10,
-            _ => TermMessage::FEATURE_LEVEL,
+            _ => TermBody::FIRST_LEVEL,
         }
     }
-}
 
-impl TermMessage {
-    /// Members that can run this feature level read these messages, whatever the level of their cluster is.
-    pub const FEATURE_LEVEL: u32 = 7;
+    /// A recall travels behind its forwards, so that it spares those that are only slow.
+    pub(super) fn lane(&self) -> Lane {
+        match self {
+            TermBody::Announcement(_) | TermBody::Room(_) | TermBody::Abandon(_) => Lane::Control,
+            TermBody::Forward { .. } | TermBody::Recall(_) | TermBody::Recalled { .. } => Lane::Bulk,
+        }
+    }
 
-    fn encode(&self) -> Bytes {
-        let kind = match self.body {
+    pub(super) fn kind(&self) -> u8 {
+        match self {
             TermBody::Announcement(_) => ANNOUNCEMENT,
             TermBody::Forward { .. } => FORWARD,
             TermBody::Recall(_) => RECALL,
             TermBody::Recalled { .. } => RECALLED,
             TermBody::Room(_) => ROOM,
             TermBody::Abandon(_) => ABANDON,
-        };
-        let command_bytes: usize = match &self.body {
-            TermBody::Forward { commands, .. } => commands.iter().map(|command| command.len() + 4).sum(),
-            _ => 0,
-        };
-        let mut out = Vec::with_capacity(HEADER_BYTES + 32 + command_bytes);
-        out.put_slice(&[VERSION, kind]);
-        out.put_u64_le(self.from);
-        out.put_u64_le(self.to);
-        out.put_u64_le(self.term);
-        match &self.body {
+        }
+    }
+
+    pub(super) fn put(&self, out: &mut Vec<u8>) {
+        match self {
             TermBody::Announcement(announcement) => {
                 out.put_u8(announcement.uses_lease.into());
                 out.put_u8(announcement.rank);
             }
             TermBody::Forward { id, commands } => {
-                id.put(&mut out);
-                put_commands(commands, &mut out);
+                id.put(out);
+                put_commands(commands, out);
             }
-            TermBody::Recall(up_to) => up_to.put(&mut out),
+            TermBody::Recall(up_to) => up_to.put(out),
             TermBody::Recalled { up_to, last } => {
-                up_to.put(&mut out);
+                up_to.put(out);
                 out.put_u64_le(*last);
             }
             TermBody::Abandon(number) => out.put_u64_le(*number),
@@ -120,34 +107,29 @@ impl TermMessage {
                 out.put_u64_le(room.key_file_bytes);
             }
         }
-        out.into()
     }
 
-    /// Decodes what follows the version and the kind.
-    fn decode(kind: u8, mut bytes: Bytes) -> Result<TermMessage, WireError> {
-        let from = take_u64(&mut bytes)?;
-        let to = take_u64(&mut bytes)?;
-        let term = take_u64(&mut bytes)?;
-        let body = match kind {
+    pub(super) fn take(kind: u8, bytes: &mut Bytes) -> Result<TermBody, WireError> {
+        Ok(match kind {
             ANNOUNCEMENT => TermBody::Announcement(Announcement {
-                uses_lease: take_u8(&mut bytes)? != 0,
-                rank: take_u8(&mut bytes)?,
+                uses_lease: take_u8(bytes)? != 0,
+                rank: take_u8(bytes)?,
             }),
             FORWARD => TermBody::Forward {
-                id: ForwardId::take(&mut bytes)?,
-                commands: take_commands(&mut bytes)?,
+                id: ForwardId::take(bytes)?,
+                commands: take_commands(bytes)?,
             },
-            RECALL => TermBody::Recall(ForwardId::take(&mut bytes)?),
+            RECALL => TermBody::Recall(ForwardId::take(bytes)?),
             RECALLED => TermBody::Recalled {
-                up_to: ForwardId::take(&mut bytes)?,
-                last: take_u64(&mut bytes)?,
+                up_to: ForwardId::take(bytes)?,
+                last: take_u64(bytes)?,
             },
-            ABANDON => TermBody::Abandon(take_u64(&mut bytes)?),
+            ABANDON => TermBody::Abandon(take_u64(bytes)?),
             ROOM => TermBody::Room(DiskRoom {
-                applied: take_u64(&mut bytes)?,
-                free_bytes: take_u64(&mut bytes)?,
-                kept_bytes: take_u64(&mut bytes)?,
-                key_file_bytes: take_u64(&mut bytes)?,
+                applied: take_u64(bytes)?,
+                free_bytes: take_u64(bytes)?,
+                kept_bytes: take_u64(bytes)?,
+                key_file_bytes: take_u64(bytes)?,
             }),
             _ => {
                 return Err(WireError::Newer {
@@ -155,11 +137,7 @@ impl TermMessage {
                     kind,
                 });
             }
-        };
-        if !bytes.is_empty() {
-            return Err(WireError::Length);
-        }
-        Ok(TermMessage { from, to, term, body })
+        })
     }
 }
 
@@ -181,117 +159,57 @@ impl ForwardId {
     }
 }
 
-/// Any message that travels on a [`Lane`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(clippy::large_enum_variant)] // Most are of the larger kind; a box would cost each of them an allocation.
-pub enum LaneMessage {
-    /// For any peer.
-    Peer(PeerMessage),
-    /// Only for peers that can run [`TermMessage::FEATURE_LEVEL`].
-    Term(TermMessage),
-}
-
-impl LaneMessage {
-    /// The member that sends it.
-    pub fn sender(&self) -> MemberId {
-        match self {
-            LaneMessage::Peer(message) => message.from,
-            LaneMessage::Term(message) => message.from,
-        }
-    }
-
-    /// The member that it is for.
-    pub fn receiver(&self) -> MemberId {
-        match self {
-            LaneMessage::Peer(message) => message.to,
-            LaneMessage::Term(message) => message.to,
-        }
-    }
-
-    /// The sender's number for the batch, if it is a forward.
-    pub fn forward(&self) -> Option<Token> {
-        match self {
-            LaneMessage::Peer(message) => message.forward(),
-            LaneMessage::Term(message) => match message.body {
-                TermBody::Forward { id, .. } => Some(id.number),
-                _ => None,
-            },
-        }
-    }
-
-    /// The connection it takes. A recall travels behind its forwards, so that it spares those that are only slow.
-    pub fn lane(&self) -> Lane {
-        match self {
-            LaneMessage::Peer(message) => message.lane(),
-            LaneMessage::Term(message) => match message.body {
-                TermBody::Announcement(_) | TermBody::Room(_) | TermBody::Abandon(_) => Lane::Control,
-                TermBody::Forward { .. } | TermBody::Recall(_) | TermBody::Recalled { .. } => Lane::Bulk,
-            },
-        }
-    }
-
-    /// Whether a peer can read it, by the feature level in that peer's Hello.
-    pub fn is_readable_at(&self, feature_level: u32) -> bool {
-        match self {
-            LaneMessage::Peer(_) => true,
-            LaneMessage::Term(message) => feature_level >= message.body.feature_level(),
-        }
-    }
-
-    /// Its bytes.
-    pub fn encode(&self) -> Bytes {
-        match self {
-            LaneMessage::Peer(message) => message.encode(),
-            LaneMessage::Term(message) => message.encode(),
-        }
-    }
-
-    /// The message that `bytes` hold. Commands and entries share their buffer.
-    pub fn decode(bytes: Bytes) -> Result<LaneMessage, WireError> {
-        match bytes[..] {
-            [VERSION, kind @ ANNOUNCEMENT..=ABANDON, ..] => {
-                TermMessage::decode(kind, bytes.slice(2..)).map(LaneMessage::Term)
-            }
-            _ => PeerMessage::decode(bytes).map(LaneMessage::Peer),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::wire::{PeerBody, PeerMessage};
 
     #[test]
-    fn every_body_survives_the_wire_and_is_kept_from_older_versions() {
+    fn every_body_has_its_bytes_and_is_kept_from_older_versions() {
         let id = ForwardId { boot: 5, number: 6 };
         let commands = vec![Bytes::from_static(b"one"), Bytes::new()];
-        for body in [
-            TermBody::Announcement(Announcement {
-                uses_lease: true,
-                rank: 2,
-            }),
-            TermBody::Announcement(Announcement {
-                uses_lease: false,
-                rank: 1,
-            }),
-            TermBody::Forward { id, commands },
-            TermBody::Recall(id),
-            TermBody::Recalled { up_to: id, last: 9 },
-        ] {
-            let message = LaneMessage::Term(TermMessage {
+        let announcement = |uses_lease, rank| TermBody::Announcement(Announcement { uses_lease, rank });
+        let room = DiskRoom {
+            applied: 4,
+            free_bytes: 5,
+            kept_bytes: 6,
+            key_file_bytes: 7,
+        };
+        let bodies: [(TermBody, u32, u8, &[u64], &[u8]); _] = [
+            (announcement(true, 2), 7, 10, &[], &[1, 2]),
+            (announcement(false, 1), 7, 10, &[], &[0, 1]),
+            (
+                TermBody::Forward { id, commands },
+                7,
+                11,
+                &[5, 6],
+                b"\x03\0\0\0one\0\0\0\0",
+            ),
+            (TermBody::Recall(id), 7, 12, &[5, 6], &[]),
+            (TermBody::Recalled { up_to: id, last: 9 }, 7, 13, &[5, 6, 9], &[]),
+            (TermBody::Room(room), 9, 14, &[4, 5, 6, 7], &[]),
+            (TermBody::Abandon(6), 10, 15, &[6], &[]),
+        ];
+        for (body, level, kind, numbers, rest) in bodies {
+            let message = PeerMessage {
                 from: 1,
                 to: 2,
-                term: 3,
-                body,
-            });
-            assert!(message.is_readable_at(7) && !message.is_readable_at(6));
+                body: PeerBody::InTerm { term: 3, body },
+            };
+            assert!(message.is_readable_at(level) && !message.is_readable_at(level - 1));
+
+            let mut expected = vec![1, kind];
+            for number in [1, 2, 3].iter().chain(numbers) {
+                expected.put_u64_le(*number);
+            }
+            expected.put_slice(rest);
             let bytes = message.encode();
-            assert_eq!(LaneMessage::decode(bytes.clone()), Ok(message));
+            assert_eq!(bytes, expected);
+            assert_eq!(PeerMessage::decode(bytes.clone()), Ok(message));
             assert_eq!(
-                LaneMessage::decode(bytes.slice(..bytes.len() - 1)),
+                PeerMessage::decode(bytes.slice(..bytes.len() - 1)),
                 Err(WireError::Length)
             );
-            assert!(matches!(PeerMessage::decode(bytes), Err(WireError::Newer { .. })));
         }
     }
 }

@@ -6,8 +6,7 @@ use kvorum_model::{
 };
 use kvorum_mvcc::{ApplyEntry, MemStore, Payload, StateMachine};
 use kvorum_node::{
-    DiskRoom, Effect, Input, LaneMessage, PeerBody, PeerMessage, Proposal, Refusal, TermBody, TermMessage,
-    WriteFailure,
+    DiskRoom, Effect, Input, PeerBody, PeerMessage, Proposal, Refusal, TermBody, WriteFailure,
 };
 use kvorum_raft::{Message, MessageBody};
 
@@ -95,15 +94,11 @@ impl Leader {
         if from == 1 {
             member.node.note_room(room);
         } else {
-            let message = TermMessage {
-                from,
-                to: 1,
+            let body = PeerBody::InTerm {
                 term: 3,
                 body: TermBody::Room(room),
             };
-            member
-                .node
-                .receive_term_message(member.now, message, &mut Vec::new());
+            member.step(Input::Peer(PeerMessage { from, to: 1, body }));
         }
         member.pass(50_000);
         member.persist();
@@ -135,7 +130,7 @@ impl Leader {
         let mut effects = Vec::new();
         if let Some(deletions) = self.member.node.take_unmeasured() {
             let measured = deletions.measure(&self.machine.reader().view());
-            self.member.node.measured(self.member.now, measured, &mut effects);
+            effects = self.member.step(Input::Measured(measured));
         }
         effects.extend(self.member.persist());
         effects
@@ -311,18 +306,21 @@ fn disks_are_reported_only_while_one_is_tight_and_never_to_older_versions() {
     let mut member = Follower::new();
     member.node.peer_connected(2, 9);
     member.node.peer_connected(3, 8);
-    let mut sent_with = |free_bytes| -> Vec<LaneMessage> {
+    let mut sent_with = |free_bytes| -> Vec<PeerMessage> {
         member.node.note_room(DiskRoom {
             kept_bytes: 7,
             ..room(&member, free_bytes)
         });
-        member.pass(200_000);
-        member.node.take_term_messages().map(LaneMessage::Term).collect()
+        let in_term = |effect: Effect| match effect {
+            Effect::Send(message) if matches!(message.body, PeerBody::InTerm { .. }) => Some(message),
+            _ => None,
+        };
+        member.pass(200_000).into_iter().filter_map(in_term).collect()
     };
     assert_eq!(sent_with(AMPLE), []);
     let [report] = &sent_with(100)[..] else {
         panic!("not one report")
     };
-    assert!(report.receiver() == 2 && !report.is_readable_at(8));
-    assert_eq!(LaneMessage::decode(report.encode()).as_ref(), Ok(report));
+    assert!(report.to == 2 && !report.is_readable_at(8));
+    assert_eq!(PeerMessage::decode(report.encode()).as_ref(), Ok(report));
 }

@@ -7,7 +7,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kvorum_model::MemberRecord;
 use kvorum_mvcc::ClusterState;
-use kvorum_node::{ApplyReport, Effect, Input, Node, PeerBody, PeerMessage, Proposal, WriteFailure};
+use kvorum_node::{
+    ApplyReport, Effect, Input, Node, PeerBody, PeerMessage, Proposal, TermBody, WriteFailure,
+};
 use kvorum_raft::{
     Entry, EntryKind, LogId, MemberId, Message, MessageBody, Micros, Raft, Restored, Term, Token,
     founders_entry,
@@ -21,6 +23,8 @@ const ME: MemberId = 1;
 pub struct Follower {
     pub node: Node,
     pub now: Micros,
+    /// The messages of a term that it has sent: the receiver, the term and the body.
+    sent_in_term: Vec<(MemberId, Term, TermBody)>,
 }
 
 impl Follower {
@@ -37,7 +41,11 @@ impl Follower {
         let raft = Raft::new(options.raft.clone(), restored, 0).unwrap();
         let cluster = Arc::new(ClusterState::default());
         let node = Node::new(options, raft, ApplyReport::default(), cluster, 0, 0);
-        let mut follower = Follower { node, now: 0 };
+        let mut follower = Follower {
+            node,
+            now: 0,
+            sent_in_term: Vec::new(),
+        };
         follower.hear(2, 2);
         follower
     }
@@ -45,6 +53,13 @@ impl Follower {
     pub fn step(&mut self, input: Input) -> Vec<Effect> {
         let mut effects = Vec::new();
         self.node.step(self.now, input, &mut effects);
+        for effect in &effects {
+            if let Effect::Send(message) = effect
+                && let PeerBody::InTerm { term, body } = &message.body
+            {
+                self.sent_in_term.push((message.to, *term, body.clone()));
+            }
+        }
         effects
     }
 

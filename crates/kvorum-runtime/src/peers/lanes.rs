@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use kvorum_api::metrics::{Metrics, PeerMetrics};
 use kvorum_node::peers::Dialer;
-use kvorum_node::{Input, Lane, LaneMessage, PeerBody};
+use kvorum_node::{Input, Lane, PeerBody, PeerMessage};
 use kvorum_proto::kvorum::v1::Frame;
 use kvorum_raft::{MessageBody, Token};
 use tokio::sync::mpsc;
@@ -30,7 +30,7 @@ const FRAMES_MAX: usize = 256;
 /// sent, and which may have arrived.
 pub(crate) struct Outbox {
     pub(crate) peer: u64,
-    pub(crate) messages: mpsc::Receiver<LaneMessage>,
+    pub(crate) messages: mpsc::Receiver<PeerMessage>,
     /// The ID of the last forwarded write that was passed to the current connection, or 0.
     pub(crate) handed: Token,
     pub(crate) inbox: InputSender,
@@ -56,12 +56,12 @@ impl Outbox {
     ///
     /// The report lists the forwarded writes that were never sent. It also contains `handed`, the ID of the last
     /// forwarded write that may have reached the peer.
-    fn report_unreachable(&mut self, message: Option<LaneMessage>) {
+    fn report_unreachable(&mut self, message: Option<PeerMessage>) {
         let waiting = std::iter::from_fn(|| self.messages.try_recv().ok());
-        let unsent: Vec<LaneMessage> = message.into_iter().chain(waiting).collect();
+        let unsent: Vec<PeerMessage> = message.into_iter().chain(waiting).collect();
         note_unsent(&self.metrics, &self.peer_metrics, &unsent);
         self.peer_metrics.forget_heartbeat();
-        let unsent = unsent.iter().filter_map(LaneMessage::forward).collect();
+        let unsent = unsent.iter().filter_map(PeerMessage::forward).collect();
         (self.inbox)(Input::Unreachable {
             peer: self.peer,
             handed: std::mem::take(&mut self.handed),
@@ -128,7 +128,7 @@ pub(crate) async fn run_lane(
                 if !was_refused(&status) {
                     dialer.failed();
                 } else if dialer.refused() && !shared.incoming.has_any(id) {
-                    (shared.notices)(Notice::PeerRefused(id));
+                    (shared.inbox)(Input::PeerRefused(id));
                 }
             }
         }
@@ -227,10 +227,7 @@ pub(crate) struct ResponseTimeout {
 impl ResponseTimeout {
     /// The deadline for the response to `message`, which is about to be sent. `None` if `message` is not an append, or
     /// if there is no time limit.
-    fn after(&self, message: &LaneMessage) -> Option<Ask> {
-        let LaneMessage::Peer(message) = message else {
-            return None;
-        };
+    fn after(&self, message: &PeerMessage) -> Option<Ask> {
         let PeerBody::Raft(raft) = &message.body else {
             return None;
         };

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use kvorum_api::replica::handle::ReplicaPort;
 use kvorum_mvcc::{StoreError, lsm};
-use kvorum_node::{Health, Rebuild};
+use kvorum_node::{Health, Input, Rebuild};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
@@ -93,7 +93,7 @@ impl Rebuilder {
         );
         tracing::error!("{text}");
         self.0.port.publish_damage(Some(text));
-        (self.0.notices)(Notice::StoreDamaged);
+        (self.0.notices)(Notice::Input(Input::StoreDamaged));
         *task = Some(
             self.0
                 .net

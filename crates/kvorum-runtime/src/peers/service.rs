@@ -17,7 +17,7 @@ use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_api::replica::pending::Pending;
 use kvorum_node::discovery::Wanted;
 use kvorum_node::peers::announcing;
-use kvorum_node::{Input, LaneMessage, PeerBody, PeerMessage, Refusal};
+use kvorum_node::{Input, PeerBody, PeerMessage, Refusal};
 use kvorum_port::http::Phase;
 use kvorum_proto::kvorum::v1::{
     self as wire, Frame, IntroduceRequest, IntroduceResponse, JoinResponse, PeerChangeRequest,
@@ -31,7 +31,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::directory::identity::Identity;
-use crate::inbox::{InputSender, Notice};
+use crate::inbox::InputSender;
 use crate::peers::PeerNet;
 use crate::peers::dial::FRAME_BYTES_MAX;
 use crate::peers::discovery;
@@ -203,21 +203,14 @@ impl PeerService {
                     let _ = answers.send(Err(refusal)).await;
                     break;
                 }
-                match LaneMessage::decode(frame.payload.clone()) {
-                    Ok(message) if message.sender() == from && from != 0 => {
-                        if let LaneMessage::Peer(message) = &message {
-                            note_message(&metrics, message);
-                            net.note_answer(message);
-                        }
+                match PeerMessage::decode(frame.payload.clone()) {
+                    Ok(message) if message.from == from && from != 0 => {
+                        note_message(&metrics, &message);
+                        net.note_answer(&message);
                         match admitted(message, frame.payload, &writes) {
-                            Ok(LaneMessage::Peer(message)) if is_removal(&message) => {
-                                net.on_removal_notice(message)
-                            }
-                            Ok(LaneMessage::Peer(message)) => inbox(Input::Peer(message)),
-                            Ok(LaneMessage::Term(message)) => {
-                                (net.shared.notices)(Notice::TermMessage(message))
-                            }
-                            Err(refusal) => net.send(LaneMessage::Peer(*refusal)),
+                            Ok(message) if is_removal(&message) => net.on_removal_notice(message),
+                            Ok(message) => inbox(Input::Peer(message)),
+                            Err(refusal) => net.send(*refusal),
                         }
                     }
                     Ok(_) => break,
@@ -244,19 +237,19 @@ impl PeerService {
 /// `payload` is the encoded message. The decoded writes point into it and keep it allocated, so all of `payload` counts
 /// against the limit until the leader's log has accepted the writes.
 fn admitted(
-    message: LaneMessage,
+    message: PeerMessage,
     payload: Bytes,
     writes: &WriteBudget,
-) -> Result<LaneMessage, Box<PeerMessage>> {
+) -> Result<PeerMessage, Box<PeerMessage>> {
     let Some(id) = message.forward() else {
         return Ok(message);
     };
-    let held = writes.hold(payload).map(LaneMessage::decode);
+    let held = writes.hold(payload).map(PeerMessage::decode);
     held.and_then(Result::ok).ok_or_else(|| {
         let why = Refusal::Overloaded;
         Box::new(PeerMessage {
-            from: message.receiver(),
-            to: message.sender(),
+            from: message.to,
+            to: message.from,
             body: PeerBody::ForwardRefused { id, why },
         })
     })
@@ -390,23 +383,19 @@ mod tests {
     #[test]
     fn forwards_without_room_are_refused_and_everything_else_passes() {
         let writes = WriteBudget::new(6000);
-        let message = |body| LaneMessage::Peer(PeerMessage { from: 1, to: 2, body });
+        let message = |body| PeerMessage { from: 1, to: 2, body };
         let forward = |id| {
             let commands = vec![Bytes::from(vec![7; 1000]), Bytes::from(vec![8; 1000])];
             message(PeerBody::Forward { id, commands })
         };
-        let receive = |message: LaneMessage| {
+        let receive = |message: PeerMessage| {
             let payload = message.encode();
-            admitted(LaneMessage::decode(payload.clone()).unwrap(), payload, &writes)
+            admitted(PeerMessage::decode(payload.clone()).unwrap(), payload, &writes)
         };
         let first = receive(forward(1)).unwrap();
         assert_eq!(first, forward(1));
         // The log accepts one of the two commands. The other one keeps the whole frame in memory.
-        let LaneMessage::Peer(PeerMessage {
-            body: PeerBody::Forward { mut commands, .. },
-            ..
-        }) = first
-        else {
+        let PeerBody::Forward { mut commands, .. } = first.body else {
             unreachable!("it is a forward")
         };
         commands.pop();

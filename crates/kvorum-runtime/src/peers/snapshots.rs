@@ -613,15 +613,16 @@ impl ReceiverShared {
         let terms = machine.terms().clone();
         let staged = self.stage.put(machine);
         let last = LogId { term, index };
-        (self.notices)(match is_rebuild {
-            true => Notice::RebuildReceived { staged, last },
-            false => Notice::Input(Input::SnapshotReceived {
+        let input = match is_rebuild {
+            true => Input::RebuildReceived { staged, last },
+            false => Input::SnapshotReceived {
                 staged,
                 last,
                 terms,
                 message,
-            }),
-        });
+            },
+        };
+        (self.notices)(Notice::Input(input));
         Ok(SnapshotDone {
             complete: true,
             next_chunk: 0,

@@ -13,9 +13,7 @@ use kvorum_api::activity::now_ms;
 use kvorum_api::replica::mailbox::{Batch, Mailbox};
 use kvorum_api::replica::pending::Pending;
 use kvorum_mvcc::ClusterState;
-use kvorum_node::{
-    Effect, Health, Input, LaneMessage, LeaseCall, Node, NodeStatus, Proposal, ReadRequest, Unmeasured,
-};
+use kvorum_node::{Effect, Health, Input, LeaseCall, Node, NodeStatus, Proposal, ReadRequest, Unmeasured};
 use kvorum_raft::Message;
 
 use crate::clock;
@@ -82,14 +80,12 @@ pub(crate) async fn run(
         cancel_writes(&mut node, &outlets.pending);
         note_wall_clock(&mut node);
         feed(&mut node, &mut batch, &outlets, &mut effects);
+        Effect::arrange(&mut effects);
         for effect in effects.drain(..) {
             if let Some(end) = carry_out(effect, &outlets) {
                 (outlets.publish)(node.status(), node.health());
                 return end;
             }
-        }
-        for message in node.take_term_messages() {
-            outlets.peers.send(LaneMessage::Term(message));
         }
         if let Some(deletions) = node.take_unmeasured() {
             (outlets.measure)(deletions);
@@ -152,21 +148,16 @@ fn feed(node: &mut Node, batch: &mut Batch<Notice>, outlets: &Outlets, effects: 
                 }
                 node.step(now, input, effects);
             }
-            Notice::TermMessage(message) => node.receive_term_message(now, message, effects),
             Notice::PeerConnected { peer, feature_level } => node.peer_connected(peer, feature_level),
-            Notice::PeerRefused(peer) => node.peer_refused(now, peer, effects),
             Notice::Space {
                 free_bytes,
                 store_bytes,
             } => node.note_space(free_bytes, store_bytes),
             Notice::Room(room) => node.note_room(room),
-            Notice::Measured(deletions) => node.measured(now, deletions, effects),
             Notice::SnapshotProgress(peer) => node.note_snapshot_progress(peer),
             Notice::FullPeers(peers) => node.note_full_peers(peers),
             Notice::Writable(is_writable) => node.note_writable(is_writable),
             Notice::KeepLog(index) => node.keep_log(index),
-            Notice::StoreDamaged => node.store_damaged(now, effects),
-            Notice::RebuildReceived { staged, last } => node.rebuild_received(now, staged, last, effects),
         }
     }
     if !batch.reads.is_empty() {
@@ -232,7 +223,7 @@ fn carry_out(effect: Effect, outlets: &Outlets) -> Option<End> {
                 bytes_max,
             }));
         }
-        Effect::Send(message) => outlets.peers.send(LaneMessage::Peer(message)),
+        Effect::Send(message) => outlets.peers.send(message),
         Effect::Apply(entries) => drop(outlets.apply.send(ApplyWork::Apply(entries))),
         Effect::BuildSnapshot { peer, at_least } => {
             drop(outlets.apply.send(ApplyWork::BuildSnapshot { peer, at_least }));

@@ -1,7 +1,7 @@
 //! Forwards that name their term, and whose outcome the log decides (FW1–FW5).
 
 use kvorum_model::{Command, LogEntry, Origin};
-use kvorum_node::{ForwardId, Refusal, TermBody, TermMessage};
+use kvorum_node::{ForwardId, Refusal};
 use kvorum_raft::{Index, SnapshotMeta};
 
 use super::*;
@@ -42,26 +42,22 @@ impl Follower {
         self.node.cancel_write(seq, self.now + 8_000_000);
     }
 
-    fn bound_forwards(&mut self) -> Vec<TermMessage> {
-        let messages = self.node.take_term_messages();
-        messages
-            .filter(|message| matches!(message.body, TermBody::Forward { .. }))
+    fn bound_forwards(&mut self) -> Vec<(MemberId, Term, TermBody)> {
+        let sent = self.sent_in_term.drain(..);
+        sent.filter(|(_, _, body)| matches!(body, TermBody::Forward { .. }))
             .collect()
+    }
+
+    /// The bodies of the messages of a term since the last look.
+    fn sent_bodies(&mut self) -> Vec<TermBody> {
+        self.sent_in_term.drain(..).map(|(_, _, body)| body).collect()
     }
 
     /// The only forward since the last look must have these writes. Member n leads term n.
     #[track_caller]
     fn expect_forward(&mut self, leader: MemberId, seqs: &[u64]) -> ForwardId {
         let sent = self.bound_forwards();
-        let [
-            TermMessage {
-                to,
-                term,
-                body: TermBody::Forward { id, commands },
-                ..
-            },
-        ] = &sent[..]
-        else {
+        let [(to, term, TermBody::Forward { id, commands })] = &sent[..] else {
             panic!("not one forward: {sent:?}")
         };
         assert_eq!([*to, *term], [leader; 2]);
@@ -73,15 +69,12 @@ impl Follower {
     }
 
     fn receive(&mut self, term: Term, body: TermBody) -> Vec<Effect> {
-        let mut effects = Vec::new();
-        let message = TermMessage {
+        let body = PeerBody::InTerm { term, body };
+        self.step(Input::Peer(PeerMessage {
             from: 2,
             to: ME,
-            term,
             body,
-        };
-        self.node.receive_term_message(self.now, message, &mut effects);
-        effects
+        }))
     }
 
     pub fn persist(&mut self) -> Vec<Effect> {
@@ -163,10 +156,9 @@ impl Follower {
 
     fn recall_answers(&mut self, up_to: ForwardId) -> Vec<TermBody> {
         self.receive(3, TermBody::Recall(up_to));
-        let bodies = self.node.take_term_messages().map(|message| message.body);
+        let mut bodies = self.sent_bodies();
+        bodies.retain(|body| matches!(body, TermBody::Recalled { .. }));
         bodies
-            .filter(|body| matches!(body, TermBody::Recalled { .. }))
-            .collect()
     }
 }
 
@@ -248,12 +240,7 @@ fn fw3_forwards_on_a_broken_connection_are_recalled() {
     follower.write(&[9]);
     follower.expect_forward(2, &[9]);
     follower.pass(50_000);
-    let sent: Vec<_> = follower
-        .node
-        .take_term_messages()
-        .map(|message| message.body)
-        .collect();
-    assert_eq!(sent, [TermBody::Recall(up_to)]);
+    assert_eq!(follower.sent_bodies(), [TermBody::Recall(up_to)]);
 
     let of_other_process = ForwardId { boot: 4, ..up_to };
     follower.receive(
@@ -419,8 +406,18 @@ fn fw6_only_a_leader_that_can_read_it_hears_of_an_abandoned_forward() {
         let notice = TermBody::Abandon(follower.expect_forward(2, &[7]).number);
         for (time, is_due) in [(7_000_000, false), (2_000_000, level == 10)] {
             follower.pass(time);
-            let mut sent = follower.node.take_term_messages();
-            assert_eq!(sent.any(|message| message.body == notice), is_due);
+            assert_eq!(follower.sent_bodies().contains(&notice), is_due);
         }
     }
+}
+
+#[test]
+fn a_forward_is_sent_after_the_acknowledgements_of_its_round() {
+    let mut follower = Follower::connected();
+    let mut effects = follower.write(&[7]);
+    effects.extend(follower.apply(2, 90));
+    let is_forward = |effect: &Effect| matches!(effect, Effect::Send(message) if message.forward().is_some());
+    assert!(!effects.last().is_some_and(is_forward));
+    Effect::arrange(&mut effects);
+    assert!(effects.last().is_some_and(is_forward));
 }

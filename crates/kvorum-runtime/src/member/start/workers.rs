@@ -8,7 +8,7 @@ use std::time::Instant;
 use kvorum_api::replica::watching::WatchDriver;
 use kvorum_mvcc::{LsmStore, Reader};
 use kvorum_node::space::{QuotaMeter, Scale, SpaceKeeper};
-use kvorum_node::{ApplyDriver, LogDriver, LogReader, Node, Unmeasured};
+use kvorum_node::{ApplyDriver, Input, LogDriver, LogReader, Node, Unmeasured};
 use kvorum_options::MemberOptions;
 use kvorum_options::backup::BackupOptions;
 use kvorum_wal::WalReader;
@@ -146,7 +146,9 @@ pub(super) fn deletion_meter(state: Reader<LsmStore>, wiring: &Wiring) -> Box<dy
     Box::new(move |deletions| {
         let state = state.clone();
         let notices = notices.clone();
-        runtime.spawn_blocking(move || notices(Notice::Measured(deletions.measure(&state.view()))));
+        runtime.spawn_blocking(move || {
+            notices(Notice::Input(Input::Measured(deletions.measure(&state.view()))))
+        });
     })
 }
 
