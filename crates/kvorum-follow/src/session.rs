@@ -87,7 +87,7 @@ impl<'a> Session<'a> {
         if matches!(&ended, Err(Failure::Trouble(why)) if why == REFUSED) && !self.local().auth().is_enabled()
         {
             // The source no longer shows its data to everybody. Its copy must not either.
-            let extras = self.read(|state| Ok(state.contents().and_then(|contents| contents.extras().ok())));
+            let extras = self.read(|state| Ok(state.contents().extras().ok()));
             let mut accounts = extras.await?.map(|extras| extras.accounts).unwrap_or_default();
             accounts.is_enabled = true;
             self.log.apply(Step::Accounts(accounts)).await?;

@@ -240,10 +240,7 @@ impl Leader<'_> {
     }
 
     fn feed(&self) -> Box<dyn Feed> {
-        self.handle
-            .state()
-            .feed()
-            .expect("the state of a member has views")
+        self.handle.state().feed()
     }
 
     fn log_role(&self) {

@@ -138,7 +138,7 @@ async fn snapshot(core: &Core, request: Request<SiteBytes>) -> Result<ReceiverSt
     core.barrier(&context).await?;
     let state = &**core.handle.state();
     let held = crate::snapshot::held_for_client(state, "a snapshot for a standby");
-    let feed = feed_of(held.as_deref().unwrap_or(state))?;
+    let feed = feed_of(&*held)?;
     // The barrier may have brought a change of the caller's roles.
     require_right(core, &context, false).await?;
     let (sender, receiver) = mpsc::channel(PIECES_AHEAD);
@@ -185,7 +185,7 @@ fn feed(core: &Core) -> Result<Box<dyn Feed>, Status> {
 
 fn feed_of(state: &dyn LocalState) -> Result<Box<dyn Feed>, Status> {
     // The same code as from a version without this service.
-    let feed = state.feed().filter(|_| state.cluster().feature_level >= SITES);
+    let feed = (state.cluster().feature_level >= SITES).then(|| state.feed());
     feed.ok_or_else(|| {
         Status::unimplemented(
             "kvorum: this cluster cannot have a standby that takes over; see `kvorum upgrade status`",

@@ -46,7 +46,7 @@ enum Source {
 }
 
 /// The present state for a snapshot. If that keeps the store from freeing space, the member reports `what` and the client's address.
-pub(crate) fn held_for_client(state: &dyn LocalState, what: &str) -> Option<Arc<dyn LocalState>> {
+pub(crate) fn held_for_client(state: &dyn LocalState, what: &str) -> Arc<dyn LocalState> {
     match &*client_address() {
         "" => state.held_by(what),
         address => state.held_by(&format!("{what} (client {address})")),
@@ -77,9 +77,10 @@ pub(crate) async fn stream(
         false => None,
     };
     let held = held_for_client(state, "a snapshot download");
-    let state = held.as_deref().unwrap_or(state);
-    let contents = is_etcds.then(|| state.contents()).flatten();
-    let source = contents.map_or_else(|| Source::Own(state.snapshot()), Source::Etcd);
+    let source = match is_etcds {
+        true => Source::Etcd(held.contents()),
+        false => Source::Own(held.snapshot()),
+    };
     let (messages, receiver) = mpsc::channel(MESSAGES_AHEAD);
     let blobs = Blobs {
         messages,

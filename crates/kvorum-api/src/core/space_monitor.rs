@@ -94,9 +94,9 @@ impl Core {
 
     /// Returns `None` if the store cannot be read now. Damage has its own reports.
     async fn search_store(&self, since: Revision) -> Option<Search> {
-        let state = self.handle.state().pinned()?;
+        let state = self.handle.state().pinned();
         let compacted = state.facts().compacted;
-        let inspector = state.inspector()?;
+        let inspector = state.inspector();
         let unflushed_bytes = self.handle.fill().unflushed_bytes;
         let found = blocking(move || search(&inspector, compacted, since, unflushed_bytes))
             .await

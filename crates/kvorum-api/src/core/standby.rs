@@ -38,9 +38,7 @@ impl Core {
             return Ok(());
         }
         self.handle.refuse_as_standby(deadline).await?;
-        let exists = state
-            .inspector()
-            .is_some_and(|inspector| inspector.has_lease(id) == Ok(true));
+        let exists = state.inspector().has_lease(id) == Ok(true);
         match exists {
             true => Err(Status::unavailable(
                 "kvorum: this cluster has just changed its role; try again",

@@ -74,17 +74,7 @@ pub trait SnapshotFrames: Send {
     fn restart(&mut self);
 
     /// The size of all frames together, in bytes; `None` as soon as `goes_on` returns false. Call it before the first frame.
-    fn measure(&mut self, goes_on: &dyn Fn() -> bool) -> Result<Option<u64>, StoreError> {
-        let mut bytes = 0;
-        while let Some(frame) = self.next_frame()? {
-            if !goes_on() {
-                return Ok(None);
-            }
-            bytes += frame.len() as u64;
-        }
-        self.restart();
-        Ok(Some(bytes))
-    }
+    fn measure(&mut self, goes_on: &dyn Fn() -> bool) -> Result<Option<u64>, StoreError>;
 }
 
 /// Read access to this member's state machine. Methods may read from the disk unless they are documented as cheap.
@@ -96,17 +86,13 @@ pub trait LocalState: Send + Sync {
     fn facts(&self) -> StateSummary;
 
     /// Says that a caller waits for [`StateSummary::removed`].
-    fn hurry_removal(&self) {}
+    fn hurry_removal(&self);
 
-    /// The present state, unchanged by later writes and compactions; `None` if this state cannot keep a view open.
-    fn pinned(&self) -> Option<Arc<dyn LocalState>> {
-        None
-    }
+    /// The present state, unchanged by later writes and compactions.
+    fn pinned(&self) -> Arc<dyn LocalState>;
 
     /// Like [`Self::pinned`], for a snapshot that may take long; see [`Reader::held_by`].
-    fn held_by(&self, _holder: &str) -> Option<Arc<dyn LocalState>> {
-        None
-    }
+    fn held_by(&self, holder: &str) -> Arc<dyn LocalState>;
 
     /// Reads a range. Fails if the answer takes more than `bytes_max` bytes of memory.
     fn range(
@@ -120,46 +106,34 @@ pub trait LocalState: Send + Sync {
         &self,
         request: &RangeRequest,
         reserve: &Reserve<'_>,
-    ) -> Result<AtRevision<RangeResponse>, StateError> {
-        self.range(request, reserve(usize::MAX))
-    }
+    ) -> Result<AtRevision<RangeResponse>, StateError>;
 
     /// Like [`Self::read_txn`], but asks `reserve` for memory as the answer grows.
     fn read_txn_reserving(
         &self,
         txn: &TxnRequest,
         reserve: &Reserve<'_>,
-    ) -> Result<AtRevision<TxnResponse>, StateError> {
-        self.read_txn(txn, reserve(usize::MAX))
-    }
+    ) -> Result<AtRevision<TxnResponse>, StateError>;
 
     /// Returns the number of records that the request would read, or `None` if counting needs a scan. This call is
     /// cheap.
-    fn records_of(&self, _request: &RangeRequest) -> Option<u64> {
-        None
-    }
+    fn records_of(&self, request: &RangeRequest) -> Option<u64>;
 
     /// The size of the newest value of a key, in bytes; `None` if that needs a read. This call is cheap.
-    fn value_bytes(&self, _key: &[u8]) -> Option<usize> {
-        None
-    }
+    fn value_bytes(&self, key: &[u8]) -> Option<usize>;
 
     /// Computes the size of a range's answer without reading the values; see [`ReadView::list`].
     fn list(
         &self,
-        _request: &RangeRequest,
-        _measure: Measure,
-    ) -> Result<Option<AtRevision<Listing>>, StateError> {
-        Ok(None)
-    }
+        request: &RangeRequest,
+        measure: Measure,
+    ) -> Result<Option<AtRevision<Listing>>, StateError>;
 
     /// Runs a transaction that only reads. Fails if the answer takes more than `bytes_max` bytes of memory.
     fn read_txn(&self, txn: &TxnRequest, bytes_max: usize) -> Result<AtRevision<TxnResponse>, StateError>;
 
-    /// Decides a transaction that only reads, and leaves its ranges unread; `None` if this state cannot keep a view open.
-    fn unread_txn(&self, _txn: &TxnRequest) -> Result<Option<Unread>, StateError> {
-        Ok(None)
-    }
+    /// Decides a transaction that only reads, and leaves its ranges unread.
+    fn unread_txn(&self, txn: &TxnRequest) -> Result<Unread, StateError>;
 
     /// Reads the first records of a range at revision `at` (0: the newest). Stops at `records_max` records or
     /// `bytes_max` bytes, but returns at least one record if the range is not empty.
@@ -178,24 +152,14 @@ pub trait LocalState: Send + Sync {
         at: Revision,
         records_max: usize,
         bytes_max: usize,
-    ) -> Result<AtRevision<Page>, StateError> {
-        let mut page = self.page(range, at, records_max, bytes_max)?;
-        page.answer.kvs.iter_mut().for_each(|kv| kv.value.clear());
-        Ok(page)
-    }
+    ) -> Result<AtRevision<Page>, StateError>;
 
     /// The keys of a lease, in order; `None` if there is no such lease.
     fn lease_keys(&self, id: i64) -> Result<AtRevision<Option<Vec<Bytes>>>, StateError>;
 
     /// Enough keys of a lease to decide whether the caller may access all of them, as long as no permission changes.
-    fn deciding_lease_keys(
-        &self,
-        id: i64,
-        _caller: &Caller,
-        _access: Access,
-    ) -> Result<Vec<Bytes>, StateError> {
-        Ok(self.lease_keys(id)?.answer.unwrap_or_default())
-    }
+    fn deciding_lease_keys(&self, id: i64, caller: &Caller, access: Access)
+    -> Result<Vec<Bytes>, StateError>;
 
     /// All leases.
     fn leases(&self) -> Result<AtRevision<Vec<LeaseRecord>>, StateError>;
@@ -218,40 +182,26 @@ pub trait LocalState: Send + Sync {
     /// A snapshot of the current state. The snapshot keeps a read view of the store open until it is dropped.
     fn snapshot(&self) -> Box<dyn SnapshotFrames>;
 
-    /// The current state, for a snapshot in another format; `None` if this state cannot keep a view open.
-    fn contents(&self) -> Option<Box<dyn Contents>> {
-        None
-    }
+    /// The current state, for a snapshot in another format.
+    fn contents(&self) -> Box<dyn Contents>;
 
-    /// An inspector of the current state; `None` if this state cannot keep a view open.
-    fn inspector(&self) -> Option<Inspector> {
-        None
-    }
+    /// An inspector of the current state.
+    fn inspector(&self) -> Inspector;
 
     /// Whether the cluster is a standby, and is not promoted; cheap.
-    fn is_following(&self) -> bool {
-        false
-    }
+    fn is_following(&self) -> bool;
 
     /// The state of a standby, or of a cluster that was one; cheap.
-    fn following(&self) -> Option<Arc<Following>> {
-        None
-    }
+    fn following(&self) -> Option<Arc<Following>>;
 
-    /// The current state, for copying between sites; `None` if this state cannot keep a view open.
-    fn feed(&self) -> Option<Box<dyn Feed>> {
-        None
-    }
+    /// The current state, for copying between sites.
+    fn feed(&self) -> Box<dyn Feed>;
 
     /// The position of the last applied entry; cheap.
-    fn position(&self) -> Position {
-        Position::default()
-    }
+    fn position(&self) -> Position;
 
     /// Whether this state has provably applied the entry at a position.
-    fn has_applied(&self, _position: Position) -> bool {
-        false
-    }
+    fn has_applied(&self, position: Position) -> bool;
 }
 
 /// Runs `ask` on a new read view of the store. Retries up to twice with a fresh view on `ViewExpired`, which means that
@@ -292,18 +242,16 @@ impl<S: Store> LocalState for Reader<S> {
         Reader::hurry_removal(self);
     }
 
-    fn unread_txn(&self, txn: &TxnRequest) -> Result<Option<Unread>, StateError> {
-        Ok(Some(
-            on_sound_view(self, |view| Unread::of_read_only(view, txn))?.answer,
-        ))
+    fn unread_txn(&self, txn: &TxnRequest) -> Result<Unread, StateError> {
+        Ok(on_sound_view(self, |view| Unread::of_read_only(view, txn))?.answer)
     }
 
-    fn pinned(&self) -> Option<Arc<dyn LocalState>> {
-        Some(Arc::new(Reader::pinned(self)))
+    fn pinned(&self) -> Arc<dyn LocalState> {
+        Arc::new(Reader::pinned(self))
     }
 
-    fn held_by(&self, holder: &str) -> Option<Arc<dyn LocalState>> {
-        Some(Arc::new(Reader::held_by(self, holder)))
+    fn held_by(&self, holder: &str) -> Arc<dyn LocalState> {
+        Arc::new(Reader::held_by(self, holder))
     }
 
     fn facts(&self) -> StateSummary {
@@ -429,12 +377,12 @@ impl<S: Store> LocalState for Reader<S> {
         Box::new(self.view().snapshot())
     }
 
-    fn contents(&self) -> Option<Box<dyn Contents>> {
-        Some(Box::new(self.view()))
+    fn contents(&self) -> Box<dyn Contents> {
+        Box::new(self.view())
     }
 
-    fn inspector(&self) -> Option<Inspector> {
-        Some(Inspector::new(self.view()))
+    fn inspector(&self) -> Inspector {
+        Inspector::new(self.view())
     }
 
     fn is_following(&self) -> bool {
@@ -445,8 +393,8 @@ impl<S: Store> LocalState for Reader<S> {
         self.view().following()
     }
 
-    fn feed(&self) -> Option<Box<dyn Feed>> {
-        Some(Box::new(self.view()))
+    fn feed(&self) -> Box<dyn Feed> {
+        Box::new(self.view())
     }
 
     fn position(&self) -> Position {

@@ -227,9 +227,7 @@ pub(crate) fn omits_deletions(version: &str) -> bool {
 
 /// The first keys that a revision has changed.
 fn changed_keys(state: &dyn LocalState, revision: Revision) -> Result<Vec<Bytes>, StateError> {
-    let Some(inspector) = state.inspector() else {
-        return Ok(Vec::new());
-    };
+    let inspector = state.inspector();
     let part = Part::new(revision, Bytes::new(), SAMPLED_CHANGES);
     let changes = inspector.changes(&Scope::prefix(Bytes::new()), revision - 1, &part)?;
     Ok(changes.items.into_iter().map(|(key, _)| key).collect())

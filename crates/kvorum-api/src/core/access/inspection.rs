@@ -100,8 +100,7 @@ impl Core {
         if state.cluster().has_alarm(Alarm::Corrupt) {
             return Err(status_of(&Error::Corrupt));
         }
-        let inspector = state.inspector();
-        inspector.ok_or_else(|| Status::unimplemented("kvorum: this store cannot be inspected"))
+        Ok(state.inspector())
     }
 }
 

@@ -293,8 +293,7 @@ struct Rest {
 impl Rest {
     /// The newest state in which the list's revision is not compacted, as far as one is known.
     fn state(&mut self) -> Arc<dyn LocalState> {
-        let state = self.handle.state();
-        let newest = state.pinned().unwrap_or_else(|| state.clone());
+        let newest = self.handle.state().pinned();
         let at = self.cursor.as_ref().map_or(0, |cursor| cursor.request.revision);
         match &self.view {
             Some(view) if newest.facts().compacted > at => view.clone(),

@@ -172,10 +172,8 @@ impl Reads {
             return answered.map(Answer::from).map_err(state_status);
         }
         let long = async {
-            match self.long(move |state| Ok((state.unread_txn(&txn)?, txn))).await? {
-                (Some(unread), _) => self.answer(unread, true, deadline).await,
-                (None, txn) => self.txn(txn, deadline).await.map(Answer::from),
-            }
+            let unread = self.long(move |state| state.unread_txn(&txn)).await?;
+            self.answer(unread, true, deadline).await
         };
         Box::pin(long).await
     }
