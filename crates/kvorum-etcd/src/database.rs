@@ -221,10 +221,12 @@ impl Database {
     }
 
     pub(crate) fn extras(&self) -> Result<Extras, Error> {
-        let mut extras = Extras::default();
         // A compaction that was scheduled is finished here, as etcd does when it starts.
         let scheduled = self.mark(schema::SCHEDULED_COMPACTION)?;
-        extras.compacted = scheduled.max(self.mark(schema::FINISHED_COMPACTION)?);
+        let mut extras = Extras {
+            compacted: scheduled.max(self.mark(schema::FINISHED_COMPACTION)?),
+            ..Extras::default()
+        };
         for (_, value) in self.records(schema::LEASE)? {
             let lease: schema::Lease = decode(value, "a lease")?;
             extras.leases.extend((lease.id != 0).then_some(LeaseRecord {

@@ -102,8 +102,10 @@ fn examples() -> Vec<Vec<u8>> {
 /// Whatever a step does, the store opens again with the same state.
 fn check(input: &[u8]) -> bool {
     let mut machine = StateMachine::open(MemStore::new(), Options::default()).unwrap();
-    let mut founding = Founding::default();
-    founding.following = Some(Following::new(1, 0));
+    let founding = Founding {
+        following: Some(Following::new(1, 0)),
+        ..Founding::default()
+    };
     machine.found(&founding).unwrap();
     let results = apply(
         &mut machine,

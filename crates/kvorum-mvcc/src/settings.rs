@@ -94,7 +94,7 @@ mod tests {
     use kvorum_store::{MemStore, Store};
 
     use super::*;
-    use crate::{ApplyEntry, Options, Payload, StateMachine};
+    use crate::{ApplyEntry, Founding, Options, Payload, StateMachine};
 
     #[test]
     fn first_of_two_concurrent_quotas_counts_and_survives_a_restore() {
@@ -139,7 +139,7 @@ mod tests {
         assert_eq!(*machine.cluster(), original);
         assert_eq!(stored(&machine), original);
 
-        machine.found_anew(Bytes::new()).unwrap();
+        machine.found(&Founding::default()).unwrap();
         assert_eq!(*machine.cluster(), restored);
         assert_eq!(stored(&machine), restored);
     }

@@ -27,7 +27,6 @@ pub use self::evidence::{Evidence, Keys, Span};
 
 /// The end of a member's etcd log. Ranks order as Raft compares logs; the ID breaks ties.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub struct Rank {
     /// The term of the last entry.
     pub term: Term,
@@ -50,7 +49,6 @@ impl Rank {
 
 /// What a member has committed itself to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Choice {
     /// Nothing. Its directory is unchanged.
     None,
@@ -62,7 +60,6 @@ pub enum Choice {
 
 /// The part of a member's [`Evidence`] that it stores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Standing {
     /// Its rank.
     pub rank: Rank,
@@ -89,7 +86,6 @@ impl Standing {
 
 /// What a member does next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Step {
     /// Store this choice. For a member that is to support itself: convert the directory instead, unless that is done.
     Choose(Choice),

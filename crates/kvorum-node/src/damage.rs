@@ -12,7 +12,6 @@ use crate::readiness::CatchUp;
 
 /// What a replica with a damaged store needs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Rebuild {
     /// The members to ask for a snapshot, in this order; none while there is no leader. The leader is first, and a member
     /// sends one such snapshot at a time, so damaged members are rebuilt one after the other.
@@ -35,7 +34,7 @@ pub(crate) struct Damage {
 
 impl Node {
     pub(crate) fn store_damaged(&mut self, context: &mut Context<'_>) {
-        self.with_raft(context, |raft, now, effects| raft.state_damaged(now, effects));
+        self.step_raft(context, kvorum_raft::Input::StateDamaged);
         self.refuse_if_damaged(context);
     }
 
@@ -99,9 +98,7 @@ impl Node {
             self.catch_up = CatchUp::after_rebuild(&self.raft);
         }
         match self.damage.installing.take_if(|last| *last == meta.last) {
-            Some(last) => self.with_raft(context, |raft, now, effects| {
-                raft.state_rebuilt(now, last.index, effects)
-            }),
+            Some(last) => self.step_raft(context, kvorum_raft::Input::StateRebuilt(last.index)),
             None => self.step_raft(context, kvorum_raft::Input::SnapshotInstalled(meta)),
         }
     }

@@ -28,7 +28,6 @@ pub const SIZE_MAX: usize = 9;
 
 /// What a member has on its disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Holding {
     /// No data.
     #[default]
@@ -45,7 +44,6 @@ pub enum Holding {
 
 /// What a member tells the others.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Standing {
     /// The cluster token in its settings.
     pub token: String,
@@ -136,7 +134,6 @@ pub fn lost_majority(token: &str, answers: &[Option<Standing>]) -> Option<Vec<us
 
 /// What a starting member does next. Numbers are ordinals.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Step {
     /// Create a cluster of one.
     Found,
@@ -152,7 +149,6 @@ pub enum Step {
 
 /// Why a member waits. Numbers are ordinals, unless stated otherwise.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Obstacle {
     /// This member, which may be the own one, has data with another cluster token.
     ForeignData(usize),

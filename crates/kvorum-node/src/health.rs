@@ -10,7 +10,6 @@ use crate::retention::Setback;
 
 /// The health of a replica at one moment. Counters begin at the start of the process.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Health {
     /// How far this member's state is behind the cluster's, in steps of 50 ms.
     pub apply_lag: Micros,

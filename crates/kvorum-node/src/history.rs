@@ -55,7 +55,6 @@ pub struct Witness {
 
 /// The proof that two histories differ.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Difference {
     /// The entries at this index differ.
     Entry(Index),

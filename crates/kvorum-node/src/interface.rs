@@ -37,6 +37,10 @@ pub struct Options {
     pub history_ms: u64,
     /// Longest key in a cluster that this member is the first to lead.
     pub key_bytes_max: u64,
+    /// The names of the members that should lead.
+    pub preferred_leaders: Vec<String>,
+    /// The names of the members that lead only if no other can.
+    pub last_resort_leaders: Vec<String>,
 }
 
 /// One write of a caller on this member.

@@ -332,9 +332,7 @@ impl Node {
                 self.pacing.note_report(peer, 0, self.now);
                 self.step_raft(context, kvorum_raft::Input::Unreachable(peer));
             }
-            Input::PeerRefused(peer) => self.with_raft(context, |raft, now, effects| {
-                raft.connection_refused(now, peer, effects)
-            }),
+            Input::PeerRefused(peer) => self.step_raft(context, kvorum_raft::Input::ConnectionRefused(peer)),
             Input::Measured(measured) => self.end_measuring(context, measured),
             Input::StoreDamaged => self.store_damaged(context),
             Input::RebuildReceived { staged, last } => self.rebuild_received(context, staged, last),
@@ -501,7 +499,7 @@ impl Node {
         self.measure_lags(context);
         self.refresh_pins();
         if self.is_log_blocked() {
-            self.with_raft(context, Raft::purge_for_space);
+            self.step_raft(context, kvorum_raft::Input::LogFull);
         }
         self.refresh_reads(context);
         self.refresh_leases(context);

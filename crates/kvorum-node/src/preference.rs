@@ -23,8 +23,6 @@ enum Rank {
 
 #[derive(Debug, Default)]
 pub(crate) struct Preference {
-    preferred: Vec<String>,
-    last_resort: Vec<String>,
     /// The last other member that was known to lead.
     pub(crate) predecessor: MemberId,
     /// The voters of a higher rank than this leader, each with the time since which it is healthy.
@@ -34,18 +32,13 @@ pub(crate) struct Preference {
 }
 
 impl Node {
-    /// Sets the names of the members that should lead, and of those that lead only if no other can.
-    pub fn prefer_leaders(&mut self, preferred: Vec<String>, last_resort: Vec<String>) {
-        (self.preference.preferred, self.preference.last_resort) = (preferred, last_resort);
-    }
-
     fn rank(&self, id: MemberId) -> Rank {
         let name = self.cluster.members.get(&id).map(|known| &known.name);
         let is_in = |names: &[String]| name.is_some_and(|name| names.contains(name));
         match () {
             () if self.is_leaving(id) => Rank::Leaving,
-            () if is_in(&self.preference.last_resort) => Rank::LastResort,
-            () if is_in(&self.preference.preferred) => Rank::Preferred,
+            () if is_in(&self.options.last_resort_leaders) => Rank::LastResort,
+            () if is_in(&self.options.preferred_leaders) => Rank::Preferred,
             () => Rank::Ordinary,
         }
     }
@@ -90,7 +83,7 @@ impl Node {
             return;
         }
         let (now, own) = (context.now, self.rank(self.id()));
-        if own >= Rank::Ordinary && self.preference.preferred.is_empty() {
+        if own >= Rank::Ordinary && self.options.preferred_leaders.is_empty() {
             return;
         }
         let since = |id| {

@@ -60,20 +60,15 @@ pub fn founding_write(founders: &[u64]) -> Write {
     }
 }
 
-/// The write with which an operator makes a member the only one of its cluster, without the consent of a majority. The member
-/// then elects itself, and commits its whole log.
-pub fn sole_voter_write(raft: &Raft) -> Write {
-    sole_voter_write_at(raft, 0)
-}
-
 /// The term in which a forced cluster begins. The time raises it above the terms of earlier recoveries, of which an old disk
 /// knows nothing: no cluster holds an election in each millisecond.
 pub fn forced_term(term: Term, unix_ms: u64) -> Term {
     unix_ms.max(term + FORCED_TERMS)
 }
 
-/// Like [`sole_voter_write`], in the [`forced_term`] of this time.
-pub fn sole_voter_write_at(raft: &Raft, unix_ms: u64) -> Write {
+/// The write with which an operator makes a member the only one of its cluster, without the consent of a majority, in the
+/// [`forced_term`] of this time. The member then elects itself, and commits its whole log.
+pub fn sole_voter_write(raft: &Raft, unix_ms: u64) -> Write {
     let id = raft.id();
     let old = raft.latest_configuration();
     let term = forced_term(raft.term(), unix_ms);
@@ -123,7 +118,7 @@ pub fn sole_voter_write_at(raft: &Raft, unix_ms: u64) -> Write {
     }
 }
 
-/// Whether this member's removal has gone too far for [`sole_voter_write_at`]. `cluster` is the state at its commit index.
+/// Whether this member's removal has gone too far for [`sole_voter_write`]. `cluster` is the state at its commit index.
 pub fn is_removal_final(raft: &Raft, cluster: &ClusterState) -> bool {
     raft.latest_configuration().removed.contains(&raft.id())
         || (is_being_removed(raft) && !cluster.can_cancel_removal())

@@ -21,7 +21,6 @@ const EXCESS_FACTOR: u64 = 4;
 
 /// Why the leader no longer keeps the log for a peer that is catching up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Setback {
     /// The peer has made no progress for a minute.
     Stalled,

@@ -106,7 +106,7 @@ pub trait StoreSpace: Store {
     fn bytes_in_directory(&self) -> u64;
     fn upkeep(&self) -> Upkeep;
     fn request_survey(&self) -> u64;
-    fn note_reserve(&self, _bytes: u64) {}
+    fn note_reserve(&self, bytes: u64);
     fn note_room(&self, free_bytes: u64, bytes_below_quota: u64);
     fn set_short_of_space(&self, is_short: bool);
     fn flush_soon(&self);

@@ -24,7 +24,6 @@ const STAMP_INTERVAL: Micros = 10 * 60 * 1_000_000;
 
 /// How far the upgrade of a cluster has come.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Upgrade {
     /// The cluster's feature level.
     pub level: u32,

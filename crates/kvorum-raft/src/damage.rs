@@ -7,34 +7,27 @@
 //! The damage ends when a snapshot replaces the state: one that the leader sends because the log is behind, or one that
 //! the shell fetches. The second kind changes nothing in the log.
 
-use crate::interface::Effect;
 use crate::progress::{Stream, Transfer};
 use crate::raft::Raft;
-use crate::types::{Index, LogId, MemberId, Micros, SnapshotMeta};
+use crate::types::{Index, LogId, MemberId, SnapshotMeta};
 
 impl Raft {
-    /// The state machine is damaged. It answers no `Apply` and no `NeedSnapshot` that is still open.
-    pub fn state_damaged(&mut self, now: Micros, out: &mut Vec<Effect>) {
-        if self.has_failed() {
-            return;
-        }
-        self.run(now, out, |raft| {
-            raft.is_damaged = true;
-            raft.pause_applying();
-            for peer in raft
-                .as_leader_mut()
-                .into_iter()
-                .flat_map(|leader| leader.peers.values_mut())
-            {
-                if peer.stream == Stream::Snapshot(Transfer::Building) {
-                    peer.want_snapshot();
-                }
+    pub(crate) fn on_state_damaged(&mut self) {
+        self.is_damaged = true;
+        self.pause_applying();
+        for peer in self
+            .as_leader_mut()
+            .into_iter()
+            .flat_map(|leader| leader.peers.values_mut())
+        {
+            if peer.stream == Stream::Snapshot(Transfer::Building) {
+                peer.want_snapshot();
             }
-            raft.hand_over_if_disk_fails();
-        });
+        }
+        self.hand_over_if_disk_fails();
     }
 
-    /// Makes a new core begin as after [`Raft::state_damaged`].
+    /// Makes a new core begin as after [`Input::StateDamaged`](crate::Input::StateDamaged).
     #[must_use]
     pub fn with_damaged_state(mut self) -> Raft {
         self.is_damaged = true;
@@ -65,16 +58,10 @@ impl Raft {
         })
     }
 
-    /// The state machine durably holds the state up to `index`, which passed [`Raft::check_rebuild`].
-    pub fn state_rebuilt(&mut self, now: Micros, index: Index, out: &mut Vec<Effect>) {
-        if self.has_failed() {
-            return;
-        }
-        self.run(now, out, |raft| {
-            raft.is_damaged = false;
-            raft.restart_applying(index);
-            raft.flushed = raft.flushed.max(index);
-        });
+    pub(crate) fn on_state_rebuilt(&mut self, index: Index) {
+        self.is_damaged = false;
+        self.restart_applying(index);
+        self.flushed = self.flushed.max(index);
     }
 
     /// On the leader: the live peers that are hindered and `are_meant`, if there is no live quorum without them. A peer is hindered

@@ -151,6 +151,16 @@ pub enum Input {
     },
     /// The connection to this peer broke.
     Unreachable(MemberId),
+    /// The connections of this peer have closed, and it refused a new one (EL15). The runtime reports only what this member
+    /// has seen itself. The report may be wrong, as behind a firewall.
+    ConnectionRefused(MemberId),
+    /// The state machine is damaged. It answers no `Apply` and no `NeedSnapshot` that is still open.
+    StateDamaged,
+    /// The state machine durably holds the state up to this index, which passed [`Raft::check_rebuild`](crate::Raft::check_rebuild).
+    StateRebuilt(Index),
+    /// The log has no space for its next write, and stops keeping entries for lagging peers and for the backup (LG4). Otherwise one
+    /// stuck follower would stop the whole cluster.
+    LogFull,
     /// Whether this member could write what it would accept as leader; it could when it started (FL4).
     CanWrite(bool),
 }

@@ -294,6 +294,10 @@ impl Raft {
             Input::SnapshotInstalled(meta) => self.on_snapshot_installed(meta),
             Input::OtherHistory { peer, why } => self.break_with(peer, why),
             Input::Unreachable(peer) => self.on_unreachable(peer),
+            Input::ConnectionRefused(peer) => self.on_connection_refused(peer),
+            Input::StateDamaged => self.on_state_damaged(),
+            Input::StateRebuilt(index) => self.on_state_rebuilt(index),
+            Input::LogFull => self.purge_up_to(Index::MAX),
             Input::CanWrite(can) => {
                 self.cannot_write = !can;
                 self.hand_over_if_disk_fails();

@@ -7,7 +7,7 @@ use crate::interface::Effect;
 use crate::message::{AppendResult, MessageBody};
 use crate::progress::{Stream, Transfer};
 use crate::raft::Raft;
-use crate::types::{Index, LogId, MemberId, Micros, SnapshotMeta, Term};
+use crate::types::{Index, LogId, MemberId, SnapshotMeta, Term};
 use crate::writes::Promise;
 
 /// The snapshot that the shell makes this member's state.
@@ -266,15 +266,7 @@ impl Raft {
         self.purge_up_to(needed.min(self.wanted_above).max(beyond_limit));
     }
 
-    /// LG4: a log that has no space for its next write stops keeping entries for lagging peers and for the backup. Otherwise one
-    /// stuck follower would stop the whole cluster.
-    pub fn purge_for_space(&mut self, now: Micros, out: &mut Vec<Effect>) {
-        if self.failure().is_none() {
-            self.run(now, out, |raft| raft.purge_up_to(Index::MAX));
-        }
-    }
-
-    fn purge_up_to(&mut self, wanted: Index) {
+    pub(crate) fn purge_up_to(&mut self, wanted: Index) {
         let fetched = self.as_leader().and_then(|leader| {
             leader
                 .peers

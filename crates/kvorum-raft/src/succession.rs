@@ -8,7 +8,6 @@
 
 use std::cmp::Reverse;
 
-use crate::interface::Effect;
 use crate::raft::{Raft, State};
 use crate::types::{LogId, MemberId, Micros, Term};
 
@@ -86,14 +85,13 @@ impl Raft {
         }
     }
 
-    /// EL15: the connections of `peer` have closed, and it refused a new one. The runtime reports only what this member
-    /// has seen itself. The report may be wrong, as behind a firewall.
-    pub fn connection_refused(&mut self, now: Micros, peer: MemberId, out: &mut Vec<Effect>) {
+    /// EL15.
+    pub(crate) fn on_connection_refused(&mut self, peer: MemberId) {
         let has_no_lease = self
             .succession
             .is_some_and(|succession| !succession.announcement.uses_lease);
-        if has_no_lease && self.follows(peer) && !self.has_failed() {
-            self.run(now, out, Raft::leave_leader);
+        if has_no_lease && self.follows(peer) {
+            self.leave_leader();
         }
     }
 

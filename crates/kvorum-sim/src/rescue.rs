@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use kvorum_node::recovery::{is_removal_final, sole_voter_write_at};
+use kvorum_node::recovery::{is_removal_final, sole_voter_write};
 use kvorum_raft::{MemberId, Micros};
 use kvorum_wal::disk::Fault as DiskFault;
 
@@ -114,7 +114,7 @@ fn force(env: &mut Env, host: &mut Host, is_interrupted: bool) {
         "{} is forced with {end}: {configuration:?}",
         process.id
     ));
-    let mut write = sole_voter_write_at(raft, env.now / 1000);
+    let mut write = sole_voter_write(raft, env.now / 1000);
     if configuration.members().into_iter().eq([process.id]) {
         write.entries.clear();
     }

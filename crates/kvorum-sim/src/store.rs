@@ -132,6 +132,8 @@ impl StoreSpace for SimStore {
         self.measured_files().request_survey()
     }
 
+    fn note_reserve(&self, _bytes: u64) {}
+
     // The model frees all garbage in the end, however much room there is.
     fn note_room(&self, _free_bytes: u64, _bytes_below_quota: u64) {}
 

@@ -77,18 +77,6 @@ impl<D: Disk> WalReader<D> {
 }
 
 impl<D: Disk> WalReader<D> {
-    /// Verifies the durable part of the first segment numbered above `after`, frame by frame, and returns its
-    /// number, or `None` if there is none. Calling it with each result in turn, now and then, finds damage at rest
-    /// before recovery would (as far as the reads reach the disk: what the page cache holds is not read again).
-    ///
-    /// Reads up to a segment's size in pieces, without a lock.
-    ///
-    /// # Errors
-    /// `Corrupt`, `Io`.
-    pub fn scrub(&self, after: u64) -> Result<Option<u64>, WalError> {
-        self.scrub_paced(after, &mut |_| {})
-    }
-
     /// Whether the log still has this segment.
     pub fn has_segment(&self, number: u64) -> bool {
         self.lock().contains_segment(number)
@@ -101,11 +89,15 @@ impl<D: Disk> WalReader<D> {
         std::iter::successors(Some(0), next).last().unwrap_or(0)
     }
 
-    /// Like [`WalReader::scrub`]. `pace` gets the bytes that were read, and may sleep.
+    /// Verifies the durable part of the first segment numbered above `after`, frame by frame, and returns its
+    /// number, or `None` if there is none. Calling it with each result in turn, now and then, finds damage at rest
+    /// before recovery would (as far as the reads reach the disk: what the page cache holds is not read again).
+    ///
+    /// Reads up to a segment's size in pieces, without a lock. `pace` gets the bytes that were read, and may sleep.
     ///
     /// # Errors
     /// `Corrupt`, `Io`.
-    pub fn scrub_paced(&self, after: u64, pace: &mut dyn FnMut(u64)) -> Result<Option<u64>, WalError> {
+    pub fn scrub(&self, after: u64, pace: &mut dyn FnMut(u64)) -> Result<Option<u64>, WalError> {
         let found = self.lock().segment_after(after);
         let Some((segment, end)) = found else {
             return Ok(None);

@@ -252,9 +252,11 @@ mod tests {
 
     #[test]
     fn lag_grows_while_either_clock_stands_still() {
-        let mut contact = Contact::default();
-        contact.term = 2;
-        contact.time_ms = 1000;
+        let contact = Contact {
+            term: 2,
+            time_ms: 1000,
+            ..Contact::default()
+        };
         assert_eq!(lag_ms(&contact, Some(2), 61_000, 0), 60_000 - CONFIRMATION_MS);
         for leaders_term in [None, Some(3)] {
             assert_eq!(
@@ -267,8 +269,10 @@ mod tests {
 
     #[test]
     fn wall_clock_that_is_ahead_adds_no_lag_while_the_leader_confirms_the_copy() {
-        let mut contact = Contact::default();
-        contact.term = 2;
+        let mut contact = Contact {
+            term: 2,
+            ..Contact::default()
+        };
         assert_eq!(lag_ms(&contact, Some(2), 1000, 60_000), 0);
         assert_eq!(
             lag_ms(&contact, Some(2), LAG_MAX_MS + 1, 60_000),

@@ -32,7 +32,6 @@ const REVISION_MAX: Revision = 1 << 62;
 
 /// Why versions cannot be loaded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum LoadError {
     /// The store failed.
     #[error(transparent)]
@@ -66,7 +65,6 @@ pub enum LoadError {
 
 /// The result of a [`Loader`].
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Loaded<S: Store> {
     /// The state, which has no members yet.
     pub machine: StateMachine<S>,

@@ -15,7 +15,6 @@ use crate::leases::LeaseRecord;
 
 /// One retained change of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Version {
     /// Whether it is a put or a deletion.
     pub kind: EventKind,
@@ -46,7 +45,6 @@ impl Version {
 
 /// Everything but the versions. It is small enough for memory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Extras {
     /// The last compaction; 0 for none.
     pub compacted: Revision,
@@ -60,7 +58,6 @@ pub struct Extras {
 
 /// Users, roles and permissions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Accounts {
     /// Whether authentication is enabled.
     pub is_enabled: bool,
@@ -74,7 +71,6 @@ pub struct Accounts {
 
 /// One user.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Account {
     /// The user's name.
     pub name: String,

@@ -29,7 +29,6 @@ pub(crate) const PIECE: u8 = b'q';
 
 /// How far a standby has come.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Phase {
     /// It copies the source's changes.
     #[default]
@@ -44,7 +43,6 @@ pub enum Phase {
 
 /// The last look at the source.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Contact {
     /// The cluster time of the look, in ms.
     pub time_ms: u64,
@@ -60,7 +58,6 @@ pub struct Contact {
 
 /// A revision at which both sides had the same HashKV.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Proof {
     /// The cluster time of the comparison, in ms.
     pub time_ms: u64,
@@ -72,7 +69,6 @@ pub struct Proof {
 
 /// The state of a cluster that follows, or has followed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Following {
     /// The source's cluster ID.
     pub source: u64,
@@ -128,7 +124,6 @@ impl Following {
 
 /// A change of a standby.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Step {
     /// The next revisions of the source, each with all of its events.
     Changes {

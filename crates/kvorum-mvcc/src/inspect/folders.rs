@@ -13,7 +13,6 @@ use crate::read::ReadError;
 
 /// A key or a folder.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Child {
     /// The key, or the prefix of the folder.
     pub path: Bytes,
@@ -27,7 +26,6 @@ pub struct Child {
 
 /// Some children of a prefix.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Folder {
     /// In key order.
     pub children: Items<Child>,

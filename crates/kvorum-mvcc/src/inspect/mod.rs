@@ -137,7 +137,6 @@ fn successor(key: &[u8]) -> Bytes {
 
 /// Which part of an answer is wanted.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Part {
     /// The revision to read; 0 for the newest.
     pub revision: Revision,
@@ -176,7 +175,6 @@ impl Part {
 
 /// A part of an answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Items<T> {
     /// The revision that was read.
     pub revision: Revision,

@@ -15,7 +15,6 @@ use crate::read::{ReadError, check_revision};
 
 /// A put or a deletion.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Version {
     /// The revision that wrote it.
     pub revision: Revision,
@@ -38,7 +37,6 @@ impl Version {
 
 /// The revisions whose changes count as one mistake.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct Span {
     /// The last revision before them.
     pub from: Revision,
@@ -55,7 +53,6 @@ impl Span {
 
 /// A key that has another value or lease than before a [`Span`], both at its end and at the revision of the call.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Difference {
     /// The key.
     pub key: Bytes,

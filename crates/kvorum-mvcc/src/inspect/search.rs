@@ -14,7 +14,6 @@ const CONTEXT_BYTES: usize = 40;
 
 /// What to search for, and where.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Query {
     /// The bytes to find.
     pub text: Bytes,
@@ -40,7 +39,6 @@ impl Query {
 
 /// A key that a search found.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Match {
     /// The key.
     pub key: Bytes,

@@ -17,7 +17,6 @@ const LIVE_STEPS: u64 = 4_000_000;
 
 /// The bytes of the keys and values of a key or folder.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Size {
     /// The key, or the prefix of the folder.
     pub path: Bytes,
@@ -39,7 +38,6 @@ impl Size {
 
 /// What fills a prefix.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Usage {
     /// The whole prefix.
     pub total: Size,

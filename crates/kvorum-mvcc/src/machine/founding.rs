@@ -15,7 +15,6 @@ use crate::state::{CONFIGURATION_KEY, ClusterState, STATE_KEY};
 
 /// What a new cluster begins with, beside the keys, history, leases, users and sessions of the old one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Founding {
     /// The encoded configuration.
     pub configuration: Bytes,
@@ -32,16 +31,8 @@ pub struct Founding {
 }
 
 impl<S: Store> StateMachine<S> {
-    /// Makes this state the beginning of another cluster, of these members: keys, history and sessions stay, and who
-    /// the members were is forgotten, with their alarms. Nobody reads it meanwhile.
-    pub fn found_anew(&mut self, configuration: Bytes) -> Result<(), StoreError> {
-        self.found(&Founding {
-            configuration,
-            ..Founding::default()
-        })
-    }
-
-    /// Like [`StateMachine::found_anew`], with more choices. Equal states and arguments give equal results.
+    /// Makes this state the beginning of another cluster: keys, history and sessions stay, and who the members were is
+    /// forgotten. Nobody reads it meanwhile. Equal states and arguments give equal results.
     ///
     /// # Panics
     /// If the bump is negative, or overflows the revision.

@@ -6,7 +6,6 @@ use super::StateMachine;
 
 /// What a state machine has done since the last [`StateMachine::take_tally`].
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct WorkTally {
     /// Size of the keys and values that were put, in bytes.
     pub put_bytes: u64,

@@ -9,7 +9,6 @@ use super::Standing;
 
 /// The keys as of `compacted`, and each change after it up to `revision`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub struct Span {
     /// The first revision.
     pub compacted: Revision,
@@ -33,7 +32,6 @@ impl Span {
 
 /// The keys in a member's database. It holds only committed changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Keys {
     /// The member runs a version that does not compare.
     Unknown,
@@ -95,7 +93,6 @@ impl Keys {
 
 /// What a member tells the others about itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Evidence {
     /// Its rank and choice.
     pub standing: Standing,

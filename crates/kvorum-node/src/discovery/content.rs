@@ -11,7 +11,6 @@ use crate::status::NodeStatus;
 
 /// How far the log and the store of a member have come.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Content {
     /// Whether it has received the state of its cluster. If not, it is no source for a new cluster.
     pub has_state: bool,
@@ -60,7 +59,6 @@ impl Content {
 
 /// The identity in a data directory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Owner {
     /// Whether it has the cluster token of the settings.
     pub has_token: bool,
@@ -75,7 +73,6 @@ pub struct Owner {
 /// Notes outlast the data that they are about, for example `rm -r DIR/*`, and another cluster gives out the same member IDs. So a
 /// note counts only for the incarnation that it names.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Evidence {
     /// `None` if the directory has no member.
     pub owner: Option<Owner>,

@@ -19,7 +19,6 @@ const MEMORY: Micros = 15_000_000;
 
 /// A peer with another history.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Rival {
     /// The peer at the last contact.
     pub witness: Witness,

@@ -135,8 +135,11 @@ mod tests {
 
     /// Charges a store that may always have unknown garbage, as under steady compactions. Sizes are in MiB.
     fn charge(meter: &mut QuotaMeter, in_use: u64, surveyed: u64, compaction: Option<Compaction>) -> u64 {
-        let mut store = Upkeep::default();
-        (store.bytes_in_use, store.surveyed) = (in_use * MIB, surveyed);
+        let store = Upkeep {
+            bytes_in_use: in_use * MIB,
+            surveyed,
+            ..Upkeep::default()
+        };
         meter.charge(store, compaction.unwrap_or_default(), || REQUEST) / MIB
     }
 

@@ -23,6 +23,8 @@ pub fn options(record: MemberRecord) -> Options {
         compacts_by_age: true,
         history_ms: kvorum_mvcc::HISTORY_MS,
         key_bytes_max: kvorum_model::limits::KEY_BYTES_MAX as u64,
+        preferred_leaders: Vec::new(),
+        last_resort_leaders: Vec::new(),
     }
 }
 

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use kvorum_api::activity::now_ms;
 use kvorum_model::MemberRecord;
 use kvorum_node::discovery::Content;
-use kvorum_node::recovery::{is_removal_final, sole_voter_write_at};
+use kvorum_node::recovery::{is_removal_final, sole_voter_write};
 use kvorum_options::MemberOptions;
 use kvorum_raft::Configuration;
 use kvorum_wal::Write;
@@ -101,7 +101,7 @@ fn force(options: &MemberOptions, context: &mut StartContext<'_>) -> Result<Opti
     let raft = replica.node.raft();
     let (configuration, write, commit) = (
         raft.latest_configuration().clone(),
-        sole_voter_write_at(raft, now_ms()),
+        sole_voter_write(raft, now_ms()),
         raft.commit(),
     );
     if configuration.members().into_iter().eq([identity.member]) {

@@ -60,6 +60,8 @@ pub(crate) fn node_options(
         compacts_by_age: options.etcd.compaction.is_none(),
         history_ms: u64::try_from(options.history.as_millis()).unwrap_or(u64::MAX),
         key_bytes_max: options.key_bytes_max as u64,
+        preferred_leaders: options.formation.preferred_leaders.clone(),
+        last_resort_leaders: options.formation.last_resort_leaders.clone(),
     })
 }
 

@@ -87,10 +87,6 @@ impl Member {
         let standby = standby::open(options, &wiring.handle)?;
         let node = &mut recovered.replica.node;
         node.expect_initial_members(initial_records(options));
-        node.prefer_leaders(
-            options.formation.preferred_leaders.clone(),
-            options.formation.last_resort_leaders.clone(),
-        );
         if let Some(wanted) = peers.wanted.as_deref() {
             node.keep_size(wanted.clone());
         }

@@ -110,7 +110,7 @@ impl Scrubber {
         // Under a heavy load, new segments appear faster than they are checked.
         let (mut after, last) = (0, self.log.last_segment());
         while after < last {
-            let checked = self.log.scrub_paced(after, &mut |bytes| {
+            let checked = self.log.scrub(after, &mut |bytes| {
                 self.pace(bytes);
             });
             after = match checked {

@@ -99,13 +99,16 @@ impl Files {
     }
 
     pub fn upkeep(&self) -> Upkeep {
-        let mut upkeep = Upkeep::default();
-        upkeep.garbage_bytes = self.overwritten_bytes + self.expired_bytes;
-        upkeep.bytes_in_use = self.footprint().total - upkeep.garbage_bytes;
-        upkeep.surveyed = self.surveyed.number;
-        upkeep.is_survey_requested = self.surveyed.number < self.requested.number;
-        upkeep.knows_all_garbage = !upkeep.is_survey_requested;
-        upkeep
+        let garbage_bytes = self.overwritten_bytes + self.expired_bytes;
+        let is_survey_requested = self.surveyed.number < self.requested.number;
+        Upkeep {
+            bytes_in_use: self.footprint().total - garbage_bytes,
+            garbage_bytes,
+            knows_all_garbage: !is_survey_requested,
+            surveyed: self.surveyed.number,
+            is_survey_requested,
+            ..Upkeep::default()
+        }
     }
 
     pub fn request_survey(&mut self) -> u64 {

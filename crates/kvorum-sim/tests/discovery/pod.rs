@@ -94,21 +94,18 @@ impl Pod {
     }
 
     pub fn evidence(&self) -> Evidence {
-        let mut evidence = Evidence::default();
-        evidence.owner = self.volume.as_ref().map(|volume| {
-            let mut owner = Owner::default();
-            owner.has_token = volume.token == self.settings.as_ref().unwrap().token;
-            owner.uuid = if volume.is_named { volume.cluster } else { 0 };
-            owner.incarnation = volume.incarnation;
-            owner
+        let owner = self.volume.as_ref().map(|volume| Owner {
+            has_token: volume.token == self.settings.as_ref().unwrap().token,
+            uuid: if volume.is_named { volume.cluster } else { 0 },
+            incarnation: volume.incarnation,
         });
-        evidence.removed = self.notes.removed;
-        evidence.met_other = self.notes.met_other;
-        evidence.is_damaged = evidence
-            .owner
-            .is_some_and(|owner| self.damaged == Some(owner.incarnation));
-        evidence.remembers = self.remembers;
-        evidence
+        Evidence {
+            owner,
+            removed: self.notes.removed,
+            met_other: self.notes.met_other,
+            remembers: self.remembers,
+            is_damaged: owner.is_some_and(|owner| self.damaged == Some(owner.incarnation)),
+        }
     }
 
     /// What the pod with this ordinal knows before it asks any question.
@@ -163,13 +160,15 @@ impl Pod {
             Some(volume.incarnation),
             "{name} runs with a damaged log"
         );
-        let mut replica = volume.open(name, boot, now);
+        let options = kvorum_node::Options {
+            preferred_leaders: settings.preferred.clone(),
+            last_resort_leaders: settings.last_resort.clone(),
+            ..volume.options(name, boot)
+        };
+        let mut replica = volume.open(options, now);
         volume.install_record = None;
         replica.node.run_as_level(settings.level);
         replica.node.keep_size(settings.wanted());
-        replica
-            .node
-            .prefer_leaders(settings.preferred.clone(), settings.last_resort.clone());
         self.lobby = None;
         self.running = Some(Box::new(Running {
             replica,

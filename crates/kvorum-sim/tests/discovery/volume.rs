@@ -64,8 +64,8 @@ impl Volume {
         }
     }
 
-    pub fn open(&self, name: &str, boot: u64, now: Micros) -> Replica<SimDisk, MemStore> {
-        let options = Options {
+    pub fn options(&self, name: &str, boot: u64) -> Options {
+        Options {
             raft: kvorum_raft::Options {
                 boot,
                 seed: boot,
@@ -92,7 +92,12 @@ impl Volume {
             compacts_by_age: false,
             history_ms: kvorum_mvcc::HISTORY_MS,
             key_bytes_max: kvorum_model::limits::KEY_BYTES_MAX as u64,
-        };
+            preferred_leaders: Vec::new(),
+            last_resort_leaders: Vec::new(),
+        }
+    }
+
+    pub fn open(&self, options: Options, now: Micros) -> Replica<SimDisk, MemStore> {
         let (wal, recovered) =
             Wal::open(self.disk.clone(), Path::new("/log"), log_options(), b"log").unwrap();
         let machine = StateMachine::open(self.store.crash(), kvorum_mvcc::Options::default()).unwrap();
@@ -101,7 +106,7 @@ impl Volume {
     }
 
     pub fn content(&self) -> Content {
-        Content::of(&self.crashed(0).open("copy", 1, 0).node.status())
+        Content::of(&self.crashed(0).open(self.options("copy", 1), 0).node.status())
     }
 
     pub fn may_be_only_copy(&self, cluster: &History) -> bool {
@@ -111,7 +116,7 @@ impl Volume {
     }
 
     fn replayed(&self, up_to: fn(&NodeStatus) -> u64) -> Replica<SimDisk, MemStore> {
-        let mut replica = self.crashed(0).open("copy", 1, 0);
+        let mut replica = self.crashed(0).open(self.options("copy", 1), 0);
         let last = up_to(&replica.node.status());
         while replica.apply.applied().index < last {
             let entries = replica

@@ -185,7 +185,7 @@ impl Shell<'_> {
                 let member = &mut self.member;
                 member.is_refused |= dialer == member.raft.id() && member.boot == 1;
                 let mut out = Vec::new();
-                member.raft.connection_refused(self.now, 1, &mut out);
+                member.raft.step(self.now, Input::ConnectionRefused(1), &mut out);
                 self.absorb(out)?;
                 self.queue.push_back(Input::Tick);
             }

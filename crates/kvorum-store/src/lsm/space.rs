@@ -39,7 +39,6 @@ pub struct Footprint {
 
 /// The state of the store's background work.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Upkeep {
     /// The size of files and memtables, without the garbage.
     pub bytes_in_use: u64,

@@ -428,7 +428,7 @@ fn scrubbing_finds_rot() {
     let reader = wal.reader();
     let scrub = || -> Result<u64, WalError> {
         let (mut after, mut segments) = (0, 0);
-        while let Some(segment) = reader.scrub(after)? {
+        while let Some(segment) = reader.scrub(after, &mut |_| {})? {
             (after, segments) = (segment, segments + 1);
         }
         Ok(segments)
@@ -460,7 +460,7 @@ fn an_abandoned_segment_goes_with_its_damage_and_the_vote_stays() {
         names.filter(|name| name.ends_with(".log")).min().unwrap(),
     );
     disk.rot(&dir().join(name), 4096 + 30, 1);
-    assert!(reader.scrub(0).is_err());
+    assert!(reader.scrub(0, &mut |_| {}).is_err());
     wal.abandon(segment).unwrap();
     assert!(reader.has_segment(segment), "its entries are still needed");
     wal.append(&[entries(4, 5, 1, 100)]).unwrap();

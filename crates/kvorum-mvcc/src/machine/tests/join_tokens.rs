@@ -133,7 +133,11 @@ fn a_full_table_refuses_tokens_until_there_is_room() {
 fn tokens_do_not_outlive_their_cluster() {
     let mut machine = machine();
     apply(&mut machine, create(5000));
-    machine.found_anew(Bytes::from_static(b"c")).unwrap();
+    let founding = crate::Founding {
+        configuration: Bytes::from_static(b"c"),
+        ..Default::default()
+    };
+    machine.found(&founding).unwrap();
     assert!(ids(&machine).is_empty());
     machine.store().flush().unwrap();
     assert!(ids(&open(machine.store().crash())).is_empty());

@@ -125,7 +125,11 @@ fn the_level_never_falls_and_is_part_of_the_digest() {
     // A backup begins another cluster at the same level.
     let mut restored = install(&frames(&other), Options::default()).unwrap();
     restored.apply(&[entry(2, raise(FEATURE_LEVEL))]).unwrap();
-    restored.found_anew(Bytes::from_static(b"c")).unwrap();
+    let founding = crate::Founding {
+        configuration: Bytes::from_static(b"c"),
+        ..Default::default()
+    };
+    restored.found(&founding).unwrap();
     assert_eq!(restored.cluster().feature_level, FEATURE_LEVEL);
     assert_eq!(
         restored.apply(&[entry(3, put("a", "1"))]).unwrap().replies[0].result,

@@ -111,7 +111,11 @@ fn size_outlasts_restart_snapshot_and_forcing_but_not_a_restore() {
         assert_eq!(member.restarted().size(), Some(3));
         let mut copy = member.through_snapshot();
         assert_eq!(copy.size(), Some(3));
-        copy.0.found_anew("configuration".into()).unwrap();
+        let founding = kvorum_mvcc::Founding {
+            configuration: "configuration".into(),
+            ..Default::default()
+        };
+        copy.0.found(&founding).unwrap();
         assert_eq!(copy.size(), None);
         assert_eq!(copy.restarted().size(), None);
     }

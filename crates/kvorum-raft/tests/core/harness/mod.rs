@@ -211,18 +211,7 @@ impl Cluster {
     /// A connection of `id` to `peer` breaks, and the next one is refused.
     pub fn refuse(&mut self, id: MemberId, peer: MemberId) {
         self.input(id, Input::Unreachable(peer));
-        let now = self.now_of(id);
-        let mut out = Vec::new();
-        let raft = self
-            .nodes
-            .get_mut(&id)
-            .unwrap()
-            .raft
-            .as_mut()
-            .expect("the node is up");
-        raft.connection_refused(now, peer, &mut out);
-        self.absorb(id, out);
-        self.run_queue();
+        self.input(id, Input::ConnectionRefused(peer));
     }
 
     fn step(&mut self, id: MemberId, input: Input) {

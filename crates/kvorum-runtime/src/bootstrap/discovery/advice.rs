@@ -135,7 +135,6 @@ pub(in crate::bootstrap) fn advice(
             "{0} should bootstrap the cluster; if it does not, the log of {0} says why",
             name(&0)
         ),
-        other => format!("{other:?}"),
     }
 }
 

@@ -194,27 +194,30 @@ impl Volume {
     }
 
     pub(super) fn evidence(&self) -> Result<Evidence, StartError> {
-        let mut evidence = Evidence::default();
-        evidence.remembers = self.memory.is_some() || !aside::list(self.dir()).is_empty();
+        let remembers = self.memory.is_some() || !aside::list(self.dir()).is_empty();
 
         // Without an identity, the notes are about data that is gone.
         let Some(identity) = &self.identity else {
-            return Ok(evidence);
+            return Ok(Evidence {
+                remembers,
+                ..Evidence::default()
+            });
         };
-        let mut owner = Owner::default();
-        owner.has_token = self.has_token(identity);
-        owner.uuid = identity.cluster_uuid;
-        owner.incarnation = identity.incarnation;
-        evidence.owner = Some(owner);
-        evidence.is_damaged = self.damage.is_some();
-
         let notes = Notes::read(self.dir());
-        evidence.removed = self.readable(notes.removed)?;
-        evidence.met_other = match self.readable(notes.met_other)? {
-            Some(MetOther::Incarnation(incarnation)) => Some(incarnation),
-            Some(MetOther::Unnamed) | None => None,
-        };
-        Ok(evidence)
+        Ok(Evidence {
+            owner: Some(Owner {
+                has_token: self.has_token(identity),
+                uuid: identity.cluster_uuid,
+                incarnation: identity.incarnation,
+            }),
+            removed: self.readable(notes.removed)?,
+            met_other: match self.readable(notes.met_other)? {
+                Some(MetOther::Incarnation(incarnation)) => Some(incarnation),
+                Some(MetOther::Unnamed) | None => None,
+            },
+            remembers,
+            is_damaged: self.damage.is_some(),
+        })
     }
 
     pub(super) fn holding(&self) -> Result<Holding, StartError> {

@@ -90,8 +90,11 @@ mod tests {
 
     #[test]
     fn fields_and_headers_each_carry_the_whole_standing() {
-        let mut standing = Standing::default();
-        (standing.voters, standing.replaces) = (vec![Some(0), None, Some(2)], (5 << 64) + 6);
+        let mut standing = Standing {
+            voters: vec![Some(0), None, Some(2)],
+            replaces: (5 << 64) + 6,
+            ..Standing::default()
+        };
         let content = standing.content.insert(Content::default());
         (content.has_state, content.revision, content.last) = (true, 7, LogId { term: 8, index: 9 });
         let (headers, answer, _) = encode("a".to_owned(), standing.clone()).into_parts();
