@@ -9,9 +9,10 @@ use crate::program::try_run;
 /// Crates that are not part of the program.
 const TOOLS: [&str; 4] = ["kvorum-check", "kvorum-fuzz", "kvorum-sim", "kvorum-testkit"];
 /// Flags that the program passes to itself, and that its help omits.
-const HIDDEN: [&str; 4] = [
+const HIDDEN: [&str; 5] = [
     "--until-stdin-closes",
     "--started-as",
+    "--without-command",
     "--keep-job",
     "--member-of",
 ];
