@@ -2,7 +2,7 @@
 
 use http::header::HOST;
 use http::{HeaderMap, Request};
-use kvorum_port::Address;
+use kvorum_options::Address;
 
 /// Browsers say in this header how the page relates to the server. Pages cannot set it.
 const FETCH_SITE: &str = "sec-fetch-site";

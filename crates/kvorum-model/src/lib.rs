@@ -13,6 +13,7 @@ pub mod history;
 pub mod limits;
 mod setting;
 pub mod shell;
+mod skip;
 mod types;
 pub mod units;
 mod validate;
@@ -23,6 +24,7 @@ pub use command::{Alarm, Command, LeaseProof, LeaseRemainder, MemberRecord, Orig
 pub use entry::LogEntry;
 pub use error::{Error, ErrorKind};
 pub use setting::{AgreedSources, ClusterSize, Quotas, Setting};
+pub use skip::SkipEntry;
 pub use types::{
     Compare, CompareResult, CompareTarget, DeleteRangeRequest, DeleteRangeResponse, Event, EventKind,
     KeyRange, KeyValue, PutRequest, PutResponse, RangeRequest, RangeResponse, RequestOp, ResponseOp,

@@ -35,6 +35,10 @@ pub const JOIN_TOKEN_HASH_BYTES: usize = 32;
 pub const JOIN_TOKENS_MAX: usize = 256;
 /// Longest time for which a join token is valid, in ms: 30 days.
 pub const JOIN_TOKEN_MS_MAX: u64 = 30 * 24 * 60 * 60 * 1000;
+/// The largest size of a cluster that looks after itself.
+pub const CLUSTER_SIZE_MAX: usize = 9;
+/// Most records of compacted history that a member removes in a second, by default.
+pub const REMOVALS_PER_SECOND: u64 = 100_000;
 
 /// The shortest life of a lease, in seconds: one and a half times the minimal election timeout, rounded up, as etcd has
 /// it. A shorter one would often end while the cluster elects a leader.

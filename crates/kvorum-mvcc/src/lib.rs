@@ -57,7 +57,7 @@ pub use kvorum_store::{
 pub use leases::{LeaseChange, LeaseRecord};
 pub use machine::{
     Applied, ApplyEntry, ApplyOutcome, AwaitSpace, Fatal, Founding, Maintenance, MemoryLimit, OpenError,
-    Options, Payload, RevisionEvents, SkipEntry, StateMachine, Unread, WorkTally,
+    Options, Payload, RevisionEvents, StateMachine, Unread, WorkTally,
 };
 pub use read::{
     HistoryPage, KeyspaceHash, Listing, Measure, Page, ReadError, ReadView, Reader, Reserve, Scan, Values,

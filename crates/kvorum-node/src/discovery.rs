@@ -23,9 +23,6 @@ pub use self::content::{Content, Evidence, Owner};
 pub use self::size::{Size, Wanted, is_formed};
 use crate::status::NodeStatus;
 
-/// The largest size of a cluster that looks after itself.
-pub const SIZE_MAX: usize = 9;
-
 /// What a member has on its disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Holding {

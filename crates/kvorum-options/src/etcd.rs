@@ -80,7 +80,7 @@ impl Default for EtcdOptions {
             learners_max: 1,
             strict_reconfiguration: true,
             compaction: None,
-            removals_per_second: kvorum_mvcc::Options::default().removals_per_second,
+            removals_per_second: kvorum_model::limits::REMOVALS_PER_SECOND,
         }
     }
 }

@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
 
-use kvorum_node::discovery::SIZE_MAX;
+use kvorum_model::limits::CLUSTER_SIZE_MAX;
 
 use super::backup::BackupMoment;
 use super::{Address, InitialMember, MemberOptions, OptionsError, check_name, refuse_first, require};
@@ -228,18 +228,18 @@ fn below(domain: &Address, own: &str) -> Result<Vec<InitialMember>, OptionsError
         name: format!("{stem}-{ordinal}"),
         address: Address::new(format!("{stem}-{ordinal}.{}", domain.host), domain.port),
     };
-    let members: Vec<InitialMember> = (0..SIZE_MAX).map(member).collect();
+    let members: Vec<InitialMember> = (0..CLUSTER_SIZE_MAX).map(member).collect();
     require(members.iter().any(|member| member.name == own), || {
-        let last = SIZE_MAX - 1;
+        let last = CLUSTER_SIZE_MAX - 1;
         format!("name `{own}` must end in an ordinal from -0 to -{last}, because discover is a domain")
     })?;
     Ok(members)
 }
 
 fn listed(members: &[InitialMember]) -> Result<Vec<InitialMember>, OptionsError> {
-    require(members.len() <= SIZE_MAX, || {
+    require(members.len() <= CLUSTER_SIZE_MAX, || {
         format!(
-            "discover lists {} members; the limit is {SIZE_MAX}",
+            "discover lists {} members; the limit is {CLUSTER_SIZE_MAX}",
             members.len()
         )
     })?;

@@ -12,6 +12,7 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
+mod address;
 mod audit;
 mod auth_token;
 pub mod backup;
@@ -26,12 +27,12 @@ pub mod wording;
 
 use kvorum_model::limits::KEY_BYTES_CEILING;
 
+pub use self::address::{Address, EVERY_INTERFACE};
 pub use self::audit::{AuditOptions, OnAuditFailure};
 pub use self::auth_token::{AuthToken, JwtOptions, SignMethod};
 pub use self::memory::{MEMORY_BUDGET, MemoryParts};
 
-pub use kvorum_mvcc::SkipEntry;
-pub use kvorum_port::address::{Address, EVERY_INTERFACE, OptionsError};
+pub use kvorum_model::SkipEntry;
 
 use self::backup::BackupOptions;
 use self::etcd::EtcdOptions;
@@ -62,6 +63,11 @@ pub const ELECTION_TIMEOUT_MAX: Duration = Duration::from_secs(50);
 pub const HEARTBEATS_PER_ELECTION_MIN: u32 = 5;
 /// The entry of `cors` that stands for all origins on the browser's own machine, with any port.
 pub const LOOPBACK_ORIGINS: &str = "loopback";
+
+/// The error message for an invalid option. One line with the reason and a remedy.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct OptionsError(pub String);
 
 /// The limit on the store's size (on `dbSize`, in etcd's terms).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -24,6 +24,7 @@ use std::sync::mpsc as std_mpsc;
 use std::thread;
 use std::time::Duration;
 
+use kvorum_options::Address;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 use tokio::task::JoinSet;
@@ -31,7 +32,6 @@ use tokio::task::JoinSet;
 use self::conversation::{answer_probe, serve_connection};
 use self::gate::{Gate, WorkerHandle};
 use self::service::AnyService;
-use crate::address::Address;
 use crate::connections::{Connections, Dismissal, Slot};
 use crate::descriptors::Share;
 use crate::handshakes::Handshakes;
@@ -154,7 +154,7 @@ pub fn listen(option: &str, address: &Address) -> Result<StdListener, String> {
         }
         _ => format!("{option} {address} cannot be opened: {error}"),
     };
-    let addresses = address.resolve().map_err(|error| {
+    let addresses = sockets::resolve(address).map_err(|error| {
         format!("{option} {address}: the host name cannot be resolved ({error}); write an IP address")
     })?;
     let listener = sockets::bind(&addresses).map_err(fail)?;

@@ -4,7 +4,6 @@
 // Timeouts read the clock, which clippy.toml disallows by default.
 #![allow(clippy::disallowed_methods)]
 
-pub mod address;
 mod authority;
 mod connections;
 mod descriptors;
@@ -22,7 +21,6 @@ use ::http::header::CONTENT_TYPE;
 use ::http::{HeaderValue, Response};
 use tonic::body::Body;
 
-pub use self::address::Address;
 pub use self::connections::{Dismissal, Http1Connection};
 pub use self::descriptors::Share;
 pub use self::holding::Holding;

@@ -1,7 +1,10 @@
 //! Listening sockets and accepted connections. Each type covers TCP, TLS and Unix sockets.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr, TcpListener as StdTcpListener, TcpStream as StdTcpStream};
+use std::net::{
+    IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener as StdTcpListener, TcpStream as StdTcpStream,
+    ToSocketAddrs,
+};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::net::{UnixListener as StdUnixListener, UnixStream as StdUnixStream};
 use std::path::{Path, PathBuf};
@@ -10,6 +13,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use kvorum_options::{Address, EVERY_INTERFACE};
 use kvorum_tls::ServerTls;
 use rustix::net::{self, AddressFamily, SocketType, sockopt};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -29,6 +33,16 @@ const KEEPALIVE_PROBES: u32 = 3;
 /// megabytes, and asks for more only when a third of them are gone. A slow client would look stalled for that long.
 #[cfg(target_os = "linux")]
 const UNSENT_BYTES_MAX: u32 = 256 << 10;
+
+/// Resolves the host with a blocking call to the system's resolver. For `*`, returns two addresses to try in this
+/// order: `[::]`, which includes IPv4, and `0.0.0.0` for systems without IPv6.
+pub(crate) fn resolve(address: &Address) -> io::Result<Vec<SocketAddr>> {
+    if address.host == EVERY_INTERFACE {
+        let both = [Ipv6Addr::UNSPECIFIED.into(), Ipv4Addr::UNSPECIFIED.into()];
+        return Ok(both.map(|ip: IpAddr| SocketAddr::new(ip, address.port)).into());
+    }
+    Ok((address.host.as_str(), address.port).to_socket_addrs()?.collect())
+}
 
 /// Opens a listening socket on the first address that can be bound. `[::]` includes IPv4, regardless of the system's
 /// default (`net.ipv6.bindv6only`).

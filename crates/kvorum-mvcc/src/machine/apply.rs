@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_model::{
-    Alarm, AuthCommand, Caller, Command, Error, LogEntry, Origin, Reply, RequestOp, Revision,
+    Alarm, AuthCommand, Caller, Command, Error, LogEntry, Origin, Reply, RequestOp, Revision, SkipEntry,
 };
 use kvorum_store::{Batch, Store, StoreError, View};
 use xxhash_rust::xxh3::xxh3_64;
@@ -14,7 +14,7 @@ use super::core::Core;
 use super::follow::changes_data;
 use super::output::{AwaitSpace, Output, maintain_unless_full};
 use super::unread::{Reads, Unread};
-use super::{Applied, ApplyEntry, ApplyOutcome, Fatal, Payload, SkipEntry, StateMachine};
+use super::{Applied, ApplyEntry, ApplyOutcome, Fatal, Payload, StateMachine};
 use crate::auth::AuthChange;
 use crate::features::{
     AUTHORS, JOIN_TOKENS_APPLIED, READS_NOT_REPLICATED, REVISIONS_IN_PARTS, SESSIONS_BY_PROCESS,
@@ -106,7 +106,7 @@ impl<S: Store> StateMachine<S> {
                 Ok(applied) => applied?,
                 Err(panic) => match entry.command() {
                     Some(command) => {
-                        let entry = SkipEntry::of(entry, command);
+                        let entry = entry.skip_name(command);
                         return Err(Fatal::Panic { entry });
                     }
                     None => resume_unwind(panic),
@@ -144,11 +144,11 @@ impl<S: Store> StateMachine<S> {
         let (index, term) = (entry.index, entry.term);
         let bytes = entry.command();
         let decode = |error| Fatal::Decode {
-            entry: SkipEntry::of(entry, bytes.map_or(&[], |bytes| bytes)),
+            entry: entry.skip_name(bytes.map_or(&[], |bytes| bytes)),
             error,
         };
         let is_it = |skip: &SkipEntry| {
-            skip.index == index && bytes.is_some_and(|bytes| SkipEntry::of(entry, bytes) == *skip)
+            skip.index == index && bytes.is_some_and(|bytes| entry.skip_name(bytes) == *skip)
         };
         let skip = self.options.skip.iter().any(is_it);
         let decoded = match bytes {

@@ -37,7 +37,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use kvorum_model::{DecodeError, Error, Origin, Reply, Revision};
+use kvorum_model::{DecodeError, Error, Origin, Reply, Revision, SkipEntry, limits};
 use kvorum_store::{Store, StoreError, View};
 
 use self::core::Core;
@@ -66,7 +66,6 @@ pub use output::AwaitSpace;
 use output::Output;
 use removal::Removal;
 pub use room::MemoryLimit;
-pub use skip::SkipEntry;
 pub use tally::WorkTally;
 pub use unread::Unread;
 use warmup::Warmup;
@@ -100,7 +99,7 @@ impl Default for Options {
             cache_bytes: 64 << 20,
             hint_bytes: 32 << 20,
             key_index_bytes: 1 << 30,
-            removals_per_second: 100_000,
+            removals_per_second: limits::REMOVALS_PER_SECOND,
             skip: BTreeSet::new(),
             feature_level_max: FEATURE_LEVEL,
         }

@@ -2,11 +2,11 @@
 //!
 //! The size is replicated, so that members with different settings cannot add and remove each other for ever.
 
+use kvorum_model::limits::CLUSTER_SIZE_MAX;
 use kvorum_model::{ClusterSize, Command, MemberRecord, Setting};
 use kvorum_mvcc::ClusterState;
 use kvorum_raft::{Configuration, MemberId};
 
-use super::SIZE_MAX;
 use crate::node::{Context, Node};
 use crate::reserved_ids;
 use crate::status::NodeStatus;
@@ -21,7 +21,7 @@ pub struct Size(ClusterSize);
 impl Size {
     /// The size of the cluster; `None` until it has had all wanted members.
     pub fn of(cluster: &ClusterState) -> Option<Size> {
-        let is_valid = |size: &ClusterSize| (1..=SIZE_MAX).contains(&size.members.into());
+        let is_valid = |size: &ClusterSize| (1..=CLUSTER_SIZE_MAX).contains(&size.members.into());
         let reserved = reserved_ids::sizes(cluster).find(is_valid);
         cluster.size.filter(is_valid).max(reserved).map(Size)
     }
@@ -34,13 +34,16 @@ impl Size {
     /// The entry that sets the size. Of two entries that were made from the same state, the larger size counts.
     ///
     /// # Panics
-    /// If `size` is 0 or above [`SIZE_MAX`].
+    /// If `size` is 0 or above [`CLUSTER_SIZE_MAX`].
     pub fn set(cluster: &ClusterState, size: usize) -> Command {
         in_readable_form(cluster, Size::next(cluster, size))
     }
 
     pub(crate) fn next(cluster: &ClusterState, size: usize) -> ClusterSize {
-        assert!((1..=SIZE_MAX).contains(&size), "the caller checks the size");
+        assert!(
+            (1..=CLUSTER_SIZE_MAX).contains(&size),
+            "the caller checks the size"
+        );
         let changes = Size::of(cluster).map_or(0, |present| present.0.changes);
         ClusterSize {
             changes: changes.saturating_add(1),
@@ -70,9 +73,9 @@ impl Wanted {
     /// `names` are in the order of their ordinals. `initial_size` counts until the cluster has a [`Size`].
     ///
     /// # Panics
-    /// Unless 1 ≤ `initial_size` ≤ the number of names ≤ [`SIZE_MAX`].
+    /// Unless 1 ≤ `initial_size` ≤ the number of names ≤ [`CLUSTER_SIZE_MAX`].
     pub fn new(names: Vec<String>, initial_size: usize) -> Wanted {
-        assert!((1..=names.len()).contains(&initial_size) && names.len() <= SIZE_MAX);
+        assert!((1..=names.len()).contains(&initial_size) && names.len() <= CLUSTER_SIZE_MAX);
         Wanted {
             names,
             initial_size,
@@ -102,7 +105,7 @@ impl Wanted {
         let beyond = self
             .names
             .iter()
-            .skip(Size::of(cluster).map_or(SIZE_MAX, Size::get));
+            .skip(Size::of(cluster).map_or(CLUSTER_SIZE_MAX, Size::get));
         beyond.rev().filter_map(|name| named(cluster, name)).collect()
     }
 

@@ -9,6 +9,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use hyper::service::service_fn;
+use kvorum_options::Address;
 use kvorum_tls::{ClientOptions, HTTP_1, ServerOptions, ServerTls};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -17,7 +18,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use super::*;
-use crate::{Address, HttpLimits, HttpServer, Phase, Socket, listen, plain};
+use crate::{HttpLimits, HttpServer, Phase, Socket, listen, plain};
 
 const PATIENCE: Duration = Duration::from_secs(120);
 

@@ -2,14 +2,14 @@
 
 use kvorum_model::{
     Compare, CompareResult, CompareTarget, DecodeError, DeleteRangeRequest, Error, KeyRange, MemberRecord,
-    PutRequest, RangeRequest, Reply, RequestOp, Setting, TxnRequest, limits,
+    PutRequest, RangeRequest, Reply, RequestOp, Setting, SkipEntry, TxnRequest, limits,
 };
 use kvorum_store::{Store, StoreError};
 
 use super::counted::Counted;
 use super::*;
 use crate::features::COMPACTION_FORGETS_DELETIONS;
-use crate::machine::{Fatal, SkipEntry};
+use crate::machine::Fatal;
 use crate::read::{ReadError, Wanted};
 
 fn range(request: RangeRequest) -> RequestOp {
@@ -463,7 +463,7 @@ fn only_the_entry_that_was_named_is_skipped() {
     let good = entry(1, put("k", "v"));
     let mut other = good.clone();
     other.term += 1;
-    let name = SkipEntry::of(&other, other.command().unwrap());
+    let name = other.skip_name(other.command().unwrap());
     assert_eq!(name.index, 1);
     let mut machine = skipping(MemStore::lazy(), &name);
     let applied = machine.apply(&[good]).unwrap().replies.pop().unwrap();

@@ -7,8 +7,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use kvorum_model::Revision;
-use kvorum_mvcc::{LsmStore, SkipEntry, StateMachine, lsm};
+use kvorum_model::{Revision, SkipEntry};
+use kvorum_mvcc::{LsmStore, StateMachine, lsm};
 use kvorum_node::discovery::Content;
 use kvorum_node::recovery::{assemble, stored_base};
 use kvorum_options::MemberOptions;

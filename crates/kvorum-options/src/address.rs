@@ -1,8 +1,10 @@
 //! A network address: a host and a port.
 
 use std::fmt;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
+use std::net::IpAddr;
 use std::str::FromStr;
+
+use crate::OptionsError;
 
 /// The host that stands for all interfaces, IPv6 and IPv4.
 pub const EVERY_INTERFACE: &str = "*";
@@ -47,16 +49,6 @@ impl Address {
         let same = self.host.eq_ignore_ascii_case(&other.host) || (is_local(self) && is_local(other));
         self.port == other.port && self.port != 0 && (all || same)
     }
-
-    /// Resolves the host with a blocking call to the system's resolver. For `*`, returns two addresses to try in this
-    /// order: `[::]`, which includes IPv4, and `0.0.0.0` for systems without IPv6.
-    pub fn resolve(&self) -> std::io::Result<Vec<SocketAddr>> {
-        if self.host == EVERY_INTERFACE {
-            let both = [Ipv6Addr::UNSPECIFIED.into(), Ipv4Addr::UNSPECIFIED.into()];
-            return Ok(both.map(|ip: IpAddr| SocketAddr::new(ip, self.port)).into());
-        }
-        Ok((self.host.as_str(), self.port).to_socket_addrs()?.collect())
-    }
 }
 
 impl fmt::Display for Address {
@@ -100,8 +92,3 @@ impl FromStr for Address {
         Ok(Address::new(bare, port))
     }
 }
-
-/// The error message for an invalid option. One line with the reason and a remedy.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct OptionsError(pub String);
