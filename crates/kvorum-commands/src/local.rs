@@ -70,11 +70,13 @@ impl LocalMember {
         let mut options = self.options.clone();
         if let Ok(Some(roster)) = options.roster() {
             options
+                .network
                 .advertise_peer
                 .get_or_insert_with(|| roster.members[roster.own].address.clone());
         }
         if options.peer_address().is_unspecified() {
-            options.advertise_peer = Some(Address::new("localhost", options.listen_peer.port));
+            options.network.advertise_peer =
+                Some(Address::new("localhost", options.network.listen_peer.port));
         }
         let urls = options.client_urls();
         host_port(urls.first().map_or("", String::as_str)).to_owned()

@@ -57,6 +57,8 @@ pub struct EtcdOptions {
     pub compaction: Option<Compaction>,
     /// Rate limit for deleting compacted history, in records per second.
     pub removals_per_second: u64,
+    /// etcd's `--force-new-cluster`: go on as a cluster of one.
+    pub force_new_cluster: bool,
 }
 
 impl Default for EtcdOptions {
@@ -81,6 +83,7 @@ impl Default for EtcdOptions {
             strict_reconfiguration: true,
             compaction: None,
             removals_per_second: kvorum_model::limits::REMOVALS_PER_SECOND,
+            force_new_cluster: false,
         }
     }
 }
@@ -223,7 +226,7 @@ impl MemberOptions {
                 }
                 _ => None,
             });
-        let all: Vec<Address> = self.listen_client.iter().chain(more).cloned().collect();
+        let all: Vec<Address> = self.network.listen_client.iter().chain(more).cloned().collect();
         all.into_iter()
     }
 

@@ -7,10 +7,16 @@ use std::str::FromStr;
 use kvorum_model::limits::CLUSTER_SIZE_MAX;
 
 use super::backup::BackupMoment;
-use super::{Address, InitialMember, MemberOptions, OptionsError, check_name, refuse_first, require};
+use super::{
+    Address, InitialMember, MemberOptions, OptionsError, StartMode, check_name, refuse_first, require,
+};
 
 /// The size of a cluster that is found through a domain, unless the options have another one.
 const SIZE: usize = 3;
+
+/// What follows the name of a setting that has no meaning beside `discover`.
+pub const CONFLICTS_WITH_DISCOVER: &str =
+    "conflicts with discover, with which a member finds its cluster by itself; remove it";
 
 /// Where the members of a cluster are.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,12 +55,10 @@ impl fmt::Display for Discover {
     }
 }
 
-/// How a cluster forms, and who leads it. By default operators change the members, and any voter may lead.
+/// How a cluster forms with [`StartMode::Discover`], and who leads any cluster. By default operators change the members, and any voter may lead.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FormationOptions {
-    /// If set, the member finds out by itself whether to found, join or return.
-    pub discover: Option<Discover>,
     /// The size with which the cluster is founded; 0: the length of the list, or 3.
     pub size: usize,
     /// A file outside the data directory in which the member remembers that it was in a cluster. Without it, founding needs an
@@ -95,8 +99,7 @@ pub struct Roster {
 impl MemberOptions {
     /// Whether a member that cannot serve waits for its cluster. One that stands in for etcd or a replaced system exits, as they do.
     pub fn may_wait(&self) -> bool {
-        self.formation.discover.is_some()
-            || self.etcd.identity.is_none() && !self.formation.starts_as_replaced
+        self.start.mode.discovers() || self.etcd.identity.is_none() && !self.formation.starts_as_replaced
     }
 
     /// Checks `formation` together with the other options. Returns the roster if `discover` is set.
@@ -116,7 +119,7 @@ impl FormationOptions {
 
     fn checked_roster(&self, serve: &MemberOptions) -> Result<Option<Roster>, OptionsError> {
         self.validate_leaders()?;
-        let Some(discover) = &self.discover else {
+        let StartMode::Discover(discover) = &serve.start.mode else {
             let given = [
                 ("cluster-size", self.size != 0),
                 ("founded-file", self.founded_file.is_some()),
@@ -172,16 +175,17 @@ impl FormationOptions {
     }
 
     fn validate_with(&self, serve: &MemberOptions, address: &Address) -> Result<(), OptionsError> {
-        let is_elsewhere = serve.advertise_peer.as_ref().is_some_and(|own| own != address);
+        let is_elsewhere = serve
+            .network
+            .advertise_peer
+            .as_ref()
+            .is_some_and(|own| own != address);
         let given = [
-            ("initial-cluster", !serve.initial_cluster.is_empty()),
-            ("unnamed-founders", !serve.unnamed_founders.is_empty()),
-            ("join", serve.join),
-            ("join-through", !serve.join_through.is_empty()),
+            ("initial-cluster", !serve.start.initial_cluster.is_empty()),
+            ("unnamed-founders", !serve.start.unnamed_founders.is_empty()),
             ("advertise-peer", is_elsewhere),
         ];
-        let why = "conflicts with discover, with which a member finds its cluster by itself; remove it";
-        refuse_first(&given, why)?;
+        refuse_first(&given, CONFLICTS_WITH_DISCOVER)?;
         require(!serve.shares_peer_port(), || {
             "with discover, listen-peer needs a port of its own".to_owned()
         })?;
@@ -189,9 +193,10 @@ impl FormationOptions {
             self.initial_snapshot.is_none() || self.initial_backup.is_empty(),
             || "initial-snapshot and initial-backup exclude each other; remove one".to_owned(),
         )?;
-        require(!self.has_initial_data() || serve.store_dir.is_none(), || {
-            "initial-snapshot and initial-backup are restored into data-dir; remove store-dir".to_owned()
-        })?;
+        require(
+            !self.has_initial_data() || serve.storage.store_dir.is_none(),
+            || "initial-snapshot and initial-backup are restored into data-dir; remove store-dir".to_owned(),
+        )?;
         require(self.has_initial_data() || self.initial_revision_bump == 0, || {
             "initial-revision-bump needs initial-snapshot or initial-backup".to_owned()
         })?;
@@ -270,10 +275,8 @@ mod tests {
             name: name.to_owned(),
             ..MemberOptions::default()
         };
-        let mut formation = FormationOptions {
-            discover: Some(discover.parse().unwrap()),
-            ..FormationOptions::default()
-        };
+        serve.start.mode = StartMode::Discover(discover.parse().unwrap());
+        let mut formation = FormationOptions::default();
         change(&mut formation, &mut serve);
         serve.formation = formation;
         let roster = serve.roster().map_err(|error| error.to_string());
@@ -302,7 +305,12 @@ mod tests {
         refuses("c", "a=h:1,b=h:2", |_, _| {}, "does not list `c`");
         refuses("a", "a=h:1,b=h:1", |_, _| {}, "twice");
         refuses("a", "a=h:1", |own, _| own.size = 2, "only 1 members");
-        refuses("a", "a=h:1", |_, serve| serve.join = true, "join conflicts");
+        refuses(
+            "a",
+            "a=h:1",
+            |_, serve| serve.start.unnamed_founders.push(Address::new("h", 2)),
+            "unnamed-founders conflicts",
+        );
         refuses(
             "a",
             "a=h:1",
@@ -327,7 +335,7 @@ mod tests {
         refuses(
             "a",
             "a=h:1",
-            |own, _| (own.discover, own.size) = (None, 3),
+            |own, serve| (serve.start.mode, own.size) = (StartMode::Bootstrap, 3),
             "needs discover",
         );
     }

@@ -39,7 +39,7 @@ impl MemberOptions {
     /// The pace that follows from the heartbeat interval.
     pub fn pace(&self) -> Pace {
         Pace {
-            heartbeat_interval: self.heartbeat_interval,
+            heartbeat_interval: self.raft.heartbeat_interval,
         }
     }
 }

@@ -45,11 +45,9 @@ fn defaults_are_a_valid_lone_member() {
 /// The Docker command in etcd's release notes sets `0.0.0.0` as the peer address of a single member.
 #[test]
 fn a_lone_member_needs_no_address_for_peers() {
-    let options = MemberOptions {
-        name: "etcd server 1 (a/b:c@d)".into(),
-        initial_cluster: vec!["etcd server 1 (a/b:c@d)=0.0.0.0:2380".parse().unwrap()],
-        ..MemberOptions::default()
-    };
+    let mut options = MemberOptions::default();
+    options.name = "etcd server 1 (a/b:c@d)".into();
+    options.start.initial_cluster = vec!["etcd server 1 (a/b:c@d)=0.0.0.0:2380".parse().unwrap()];
     options.validate().unwrap();
 }
 
@@ -57,11 +55,9 @@ fn a_lone_member_needs_no_address_for_peers() {
 #[test]
 fn a_member_is_where_it_listens_unless_the_host_differs() {
     let address = |listed: &str, listen: &str| {
-        let options = MemberOptions {
-            initial_cluster: vec![format!("node-1={listed}").parse().unwrap()],
-            listen_peer: listen.parse().unwrap(),
-            ..MemberOptions::default()
-        };
+        let mut options = MemberOptions::default();
+        options.start.initial_cluster = vec![format!("node-1={listed}").parse().unwrap()];
+        options.network.listen_peer = listen.parse().unwrap();
         options.peer_address().to_string()
     };
     assert_eq!(address("10.0.0.1:1", "10.0.0.1:2"), "10.0.0.1:2");
@@ -82,6 +78,13 @@ fn check(change: impl FnOnce(&mut MemberOptions), expected: &str) {
     assert!(!error.contains('\n'), "{error}");
 }
 
+fn through(addresses: &[&str]) -> StartMode {
+    StartMode::JoinThrough {
+        addresses: addresses.iter().map(|address| address.parse().unwrap()).collect(),
+        token: None,
+    }
+}
+
 #[test]
 fn contradictions_are_named() {
     let cluster =
@@ -92,66 +95,82 @@ fn contradictions_are_named() {
     }
     check(|o| o.cluster_token = "x".repeat(256), "cluster-token");
     check(
-        |o| o.initial_cluster = cluster("a=h:1,b=h:2"),
+        |o| o.start.initial_cluster = cluster("a=h:1,b=h:2"),
         "is not in initial-cluster (a, b)",
     );
-    check(|o| o.initial_cluster = cluster("node-1=h:1,node-1=h:2"), "twice");
-    check(|o| o.initial_cluster = cluster("node-1=h:1,b=h:1"), "two members");
     check(
-        |o| o.initial_cluster = cluster("node-1=0.0.0.0:1,b=h:1"),
+        |o| o.start.initial_cluster = cluster("node-1=h:1,node-1=h:2"),
+        "twice",
+    );
+    check(
+        |o| o.start.initial_cluster = cluster("node-1=h:1,b=h:1"),
+        "two members",
+    );
+    check(
+        |o| o.start.initial_cluster = cluster("node-1=0.0.0.0:1,b=h:1"),
         "cannot reach",
     );
-    check(|o| o.join = true, "join needs");
+    check(|o| o.start.mode = StartMode::Join, "join needs");
+    check(|o| o.start.mode = through(&[]), "join-through is empty");
     check(
         |o| {
-            o.join_through = vec![Address::new("h", 1)];
-            o.listen_peer = Address::new("127.0.0.1", 0);
+            o.start.mode = through(&["h:1"]);
+            o.network.listen_peer = Address::new("127.0.0.1", 0);
         },
         "advertise-peer",
     );
     check(
         |o| {
-            o.serve_when_voter = true;
-            o.listen_peer = o.listen_client[0].clone();
+            o.start.serve_when_voter = true;
+            o.network.listen_peer = o.network.listen_client[0].clone();
         },
         "with serve-when-voter, listen-peer needs a port of its own",
     );
-    check(|o| o.listen_client.clear(), "listen-client is empty");
+    check(|o| o.network.listen_client.clear(), "listen-client is empty");
     check(
-        |o| o.listen_client.push(Address::new("localhost", 2379)),
+        |o| o.network.listen_client.push(Address::new("localhost", 2379)),
         "listen-client names 127.0.0.1:2379 and localhost:2379",
     );
     check(
-        |o| o.listen_peer = Address::new("localhost", 2379),
+        |o| o.network.listen_peer = Address::new("localhost", 2379),
         "listen-client 127.0.0.1:2379 and listen-peer localhost:2379 use the same port",
     );
     check(
-        |o| o.listen_client.push(Address::new("0.0.0.0", 1)),
+        |o| o.network.listen_client.push(Address::new("0.0.0.0", 1)),
         "allow-plaintext",
     );
     check(
-        |o| o.listen_peer = Address::new("10.0.0.1", 1),
+        |o| o.network.listen_peer = Address::new("10.0.0.1", 1),
         "listen-peer 10.0.0.1:1 can be reached",
     );
-    check(|o| o.advertise_client = vec!["h:1".into()], "advertise-client");
     check(
-        |o| o.election_timeout = Duration::from_millis(49),
+        |o| o.network.advertise_client = vec!["h:1".into()],
+        "advertise-client",
+    );
+    check(
+        |o| o.raft.election_timeout = Duration::from_millis(49),
         "election-timeout",
     );
     check(
-        |o| o.election_timeout = Duration::from_secs(51),
+        |o| o.raft.election_timeout = Duration::from_secs(51),
         "election-timeout",
     );
     check(
-        |o| o.heartbeat_interval = Duration::from_millis(151),
+        |o| o.raft.heartbeat_interval = Duration::from_millis(151),
         "at most a fifth",
     );
-    check(|o| o.heartbeat_interval = Duration::ZERO, "heartbeat-interval");
-    check(|o| o.requests_max = 0, "requests-max");
-    check(|o| o.append_entries_max = 0, "append-entries-max");
-    check(|o| o.check_quorum = Duration::from_millis(199), "check-quorum");
     check(
-        |o| o.log_bytes_max = 2 * o.memtable_bytes - 1,
+        |o| o.raft.heartbeat_interval = Duration::ZERO,
+        "heartbeat-interval",
+    );
+    check(|o| o.limits.requests_max = 0, "requests-max");
+    check(|o| o.raft.append_entries_max = 0, "append-entries-max");
+    check(
+        |o| o.raft.check_quorum = Duration::from_millis(199),
+        "check-quorum",
+    );
+    check(
+        |o| o.storage.log_bytes_max = 2 * o.storage.memtable_bytes - 1,
         "twice memtable-bytes",
     );
     check(
@@ -171,7 +190,7 @@ fn members_with_certificates_have_a_port_and_an_authority_of_their_own() {
         |o| {
             o.peer_tls.auto = true;
             o.peer_tls.trusted_ca_file = Some("ca.crt".into());
-            o.join_through = vec![Address::new("127.0.0.1", 1)];
+            o.start.mode = through(&["127.0.0.1:1"]);
         },
         "peer-trusted-ca-file cannot verify the self-signed certificates of peer-auto-tls",
     );
@@ -179,7 +198,7 @@ fn members_with_certificates_have_a_port_and_an_authority_of_their_own() {
         |o| {
             certify(o);
             o.peer_tls.trusted_ca_file = Some("ca.crt".into());
-            o.listen_peer = o.listen_client[0].clone();
+            o.network.listen_peer = o.network.listen_client[0].clone();
         },
         "with TLS, listen-peer needs a port of its own",
     );
@@ -187,7 +206,7 @@ fn members_with_certificates_have_a_port_and_an_authority_of_their_own() {
         |o| {
             o.tls.cert_file = Some("n1.crt".into());
             o.tls.key_file = Some("n1.key".into());
-            o.listen_peer = o.listen_client[0].clone();
+            o.network.listen_peer = o.network.listen_client[0].clone();
         },
         "with TLS, listen-peer needs a port of its own",
     );
@@ -196,10 +215,8 @@ fn members_with_certificates_have_a_port_and_an_authority_of_their_own() {
 #[test]
 fn a_request_waits_as_long_as_it_is_told_and_no_longer() {
     let limit = |configured| {
-        let options = MemberOptions {
-            request_timeout: configured,
-            ..MemberOptions::default()
-        };
+        let mut options = MemberOptions::default();
+        options.serving.request_timeout = configured;
         options.request_limit()
     };
     assert_eq!(limit(Duration::from_secs(2)), Duration::from_secs(2));
@@ -209,10 +226,8 @@ fn a_request_waits_as_long_as_it_is_told_and_no_longer() {
 #[test]
 fn initial_members_are_looked_for_in_the_domain_too() {
     let addresses = |initial_member: &str| {
-        let options = MemberOptions {
-            peer_domain: "kv.default.svc.cluster.local".into(),
-            ..MemberOptions::default()
-        };
+        let mut options = MemberOptions::default();
+        options.network.peer_domain = "kv.default.svc.cluster.local".into();
         options.initial_member_addresses(&initial_member.parse().unwrap())
     };
     assert_eq!(
@@ -226,14 +241,12 @@ fn initial_members_are_looked_for_in_the_domain_too() {
 
 #[test]
 fn what_others_are_told_can_be_reached() {
-    let options = MemberOptions {
-        name: "n2".into(),
-        initial_cluster: vec!["n1=a:2380".parse().unwrap(), "n2=b:2380".parse().unwrap()],
-        listen_client: vec![Address::new("0.0.0.0", 2379)],
-        listen_peer: Address::new("0.0.0.0", 2380),
-        allow_plaintext: true,
-        ..MemberOptions::default()
-    };
+    let mut options = MemberOptions::default();
+    options.name = "n2".into();
+    options.start.initial_cluster = vec!["n1=a:2380".parse().unwrap(), "n2=b:2380".parse().unwrap()];
+    options.network.listen_client = vec![Address::new("0.0.0.0", 2379)];
+    options.network.listen_peer = Address::new("0.0.0.0", 2380);
+    options.plaintext.allow = true;
     options.validate().unwrap();
     assert_eq!(options.peer_address(), Address::new("b", 2380));
     assert_eq!(options.client_urls(), ["http://b:2379"]);

@@ -64,15 +64,15 @@ pub(crate) fn run(
     audit: &Audit,
     mut context: StartContext<'_>,
 ) -> Result<Started, ServeError> {
-    if !options.start_delay.is_zero() {
-        let delay = drawn(options.start_delay)?;
+    if !options.start.delay.is_zero() {
+        let delay = drawn(options.start.delay)?;
         tracing::info!("waiting {delay:?} before starting, as set by start-delay");
         context.pause(delay)?;
     }
-    match options.force_new_cluster {
-        Some(true) => force::run(options, &mut context)?,
-        Some(false) => force::rearm(options),
-        None => {}
+    if options.etcd.force_new_cluster {
+        force::run(options, &mut context)?;
+    } else if options.etcd.identity.is_some() {
+        force::rearm(options);
     }
     let discovery = roster.map(|roster| Discovery::new(options, roster, context.calls.clone()));
     let participant = Participant::new(options, context.calls.clone(), audit.clone());

@@ -335,7 +335,7 @@ impl Directory {
             dir: self.log_dir(),
         };
         let store = Need {
-            bytes: options.memtable_bytes as u64,
+            bytes: options.storage.memtable_bytes as u64,
             dir: self.store_dir(),
         };
         (log, store)
@@ -356,8 +356,8 @@ pub(crate) fn refuse_any_content(options: &MemberOptions) -> Result<(), StartErr
         .into_iter()
         .filter(|root| **root != places.data)
         .chain([&places.data])
-        .chain(&options.log_dir)
-        .chain(&options.store_dir);
+        .chain(&options.storage.log_dir)
+        .chain(&options.storage.store_dir);
     used.try_for_each(|dir| refuse_strange_content(options, dir))
         .map_err(|why| refusal(&places, why))?;
 
@@ -428,7 +428,10 @@ pub(crate) fn prepare(options: &MemberOptions) -> Result<Claim, StartError> {
         // A copy may have lost its mode, and other programs may depend on that of the data directory.
         restrict(&places.root()).map_err(|error| directory_error(error.to_string()))?;
     }
-    for elsewhere in [&options.log_dir, &options.store_dir].into_iter().flatten() {
+    for elsewhere in [&options.storage.log_dir, &options.storage.store_dir]
+        .into_iter()
+        .flatten()
+    {
         ownership::check(elsewhere).map_err(directory_error)?;
     }
     Claim::take(places)

@@ -54,7 +54,7 @@ impl Listeners {
         let peer_tls = certificates::of_peers(options).map_err(ServeError::Listen)?;
         let of_ports = peer_tls.as_ref().filter(|_| options.peer_tls.is_on());
         let tls = of_ports.map(|tls| tls.port().clone());
-        let own = (!options.shares_peer_port()).then_some(&options.listen_peer);
+        let own = (!options.shares_peer_port()).then_some(&options.network.listen_peer);
         let peers = own.into_iter().chain(&options.etcd.listen_peer_also);
         let peers = peers.map(|address| {
             let listener = http::listen(flag(options, "listen-peer", "listen-peer-urls"), address)
@@ -72,7 +72,7 @@ impl Listeners {
     /// The client URLs, with the ports that the system has chosen in the place of port 0.
     pub(crate) fn client_urls(&self, options: &MemberOptions) -> Vec<String> {
         let mut bound = options.clone();
-        for (address, client) in bound.listen_client.iter_mut().zip(&self.clients) {
+        for (address, client) in bound.network.listen_client.iter_mut().zip(&self.clients) {
             if let Socket::Tcp(listener) | Socket::Tls(listener, _) = &client.socket
                 && let Ok(local) = listener.local_addr()
             {
@@ -94,10 +94,10 @@ impl Listeners {
                 let mut addresses = options.etcd.addresses();
                 addresses.any(|(named, address)| named == option && is_open(address))
             };
-            let clients = options.listen_client.iter().any(is_open) && !options.tls.is_on();
+            let clients = options.network.listen_client.iter().any(is_open) && !options.tls.is_on();
             let clients = clients || also("listen-client-urls");
-            let peers =
-                (is_open(&options.listen_peer) || also("listen-peer-urls")) && !options.peer_tls.is_on();
+            let peers = (is_open(&options.network.listen_peer) || also("listen-peer-urls"))
+                && !options.peer_tls.is_on();
             let what = match (clients, peers) {
                 (true, true) => "clients and members",
                 (true, false) => "clients",
@@ -151,7 +151,8 @@ impl Listeners {
     pub(crate) fn open_clients(options: &MemberOptions) -> Result<Vec<ClientListener>, ServeError> {
         // As in etcd, certificate files are not read if no port uses TLS.
         let is_secure = |listener: &Listener| matches!(listener.at, Endpoint::Tls(_));
-        let is_asked_for = !options.listen_client.is_empty() || options.etcd.listeners.iter().any(is_secure);
+        let is_asked_for =
+            !options.network.listen_client.is_empty() || options.etcd.listeners.iter().any(is_secure);
         let tls_options = (options.tls.is_on() && is_asked_for).then(|| certificates::of_clients(options));
         let open = |takes_plaintext| {
             let opened = tls_options.clone().map(ServerTls::open).transpose();
@@ -164,13 +165,13 @@ impl Listeners {
             false => Ok(tls.clone()),
         };
         let mut clients = Vec::new();
-        for address in &options.listen_client {
+        for address in &options.network.listen_client {
             let listener = http::listen(flag(options, "listen-client", "listen-client-urls"), address)
                 .map_err(ServeError::Listen)?;
             clients.push(ClientListener {
                 socket: Socket::on(listener, tls_at(address, Serves::All)?.as_ref()),
                 serves: Serves::All,
-                is_shared: *address == options.listen_peer,
+                is_shared: *address == options.network.listen_peer,
             });
         }
         for listener in &options.etcd.listeners {
@@ -194,8 +195,12 @@ impl Listeners {
                 is_shared: false,
             });
         }
-        for address in &options.listen_client_optional {
-            let mut own = options.listen_client.iter().chain([&options.listen_peer]);
+        for address in &options.network.listen_client_optional {
+            let mut own = options
+                .network
+                .listen_client
+                .iter()
+                .chain([&options.network.listen_peer]);
             if own.any(|own| own.port == address.port) {
                 tracing::info!("not listening on {address}: this member already serves that port");
                 continue;
@@ -216,7 +221,8 @@ impl Listeners {
 /// Whether an address is listed with `http://` and with `https://`, for the same APIs. One socket then accepts both.
 fn has_both_schemes(options: &MemberOptions, address: &Address, serves: Serves) -> bool {
     let is_listed = |at| options.etcd.listeners.contains(&Listener { at, serves });
-    let is_first = options.tls.is_on() && serves == Serves::All && options.listen_client.contains(address);
+    let is_first =
+        options.tls.is_on() && serves == Serves::All && options.network.listen_client.contains(address);
     let has_tls = is_first || is_listed(Endpoint::Tls(address.clone()));
     address.port != 0 && has_tls && is_listed(Endpoint::Tcp(address.clone()))
 }
@@ -234,9 +240,9 @@ mod tests {
         let taken = Address::new("127.0.0.1", holder.local_addr().unwrap().port());
         let free = Address::new("127.0.0.1", 0);
         let mut options = MemberOptions::default();
-        options.listen_client = vec![free.clone()];
-        options.listen_peer = free.clone();
-        options.listen_client_optional = vec![taken.clone(), Address::new("127.0.0.2", 0)];
+        options.network.listen_client = vec![free.clone()];
+        options.network.listen_peer = free.clone();
+        options.network.listen_client_optional = vec![taken.clone(), Address::new("127.0.0.2", 0)];
         let opened = Listeners::open(&options).map_err(|e| e.to_string()).unwrap();
         assert!(opened.peers.is_empty(), "one port for both");
         let shared: Vec<bool> = opened.clients.iter().map(|client| client.is_shared).collect();
@@ -245,7 +251,7 @@ mod tests {
             [true],
             "of the optional addresses, the first is taken, and the second has a port of this member"
         );
-        options.listen_client = vec![taken];
+        options.network.listen_client = vec![taken];
         let refused = Listeners::open(&options).err().unwrap().to_string();
         assert!(refused.contains("in use by another process"), "{refused}");
     }

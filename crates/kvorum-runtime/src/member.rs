@@ -103,7 +103,7 @@ impl Member {
         Core {
             options: Arc::new(options.clone()),
             handle: self.handle.clone(),
-            reads: Reads::new(self.handle.clone(), Budget::new(options.range_bytes_max)),
+            reads: Reads::new(self.handle.clone(), Budget::new(options.limits.range_bytes_max)),
             writes: self.writes.clone(),
             watch: self.watch.clone(),
             peers: Arc::new(PeerRequests::new(self.net.clone())),
@@ -143,7 +143,7 @@ impl Member {
             (listener.socket, routes.clone().on_loopback(is_loopback))
         });
         let limits = HttpLimits {
-            connections_max: options.connections_max,
+            connections_max: options.limits.connections_max,
             streams_max: options.etcd.streams_max,
             ping_interval: options.etcd.ping_interval,
             ping_timeout: options.etcd.ping_timeout,
@@ -176,12 +176,12 @@ impl Member {
             background,
         )
         .map_err(|error| ServeError::Listen(format!("cannot start the client port's threads: {error}")))?;
-        if server.connections_max() < options.connections_max {
+        if server.connections_max() < options.limits.connections_max {
             tracing::warn!(
                 "the limit of open files allows at most {} connections from clients, but connections-max = {}; \
                  raise the limit (ulimit -n, LimitNOFILE=) or lower connections-max",
                 server.connections_max(),
-                options.connections_max
+                options.limits.connections_max
             );
         }
         let traffic = server.traffic();

@@ -19,7 +19,7 @@ use kvorum_api::grpc::routes::RoutesBuilder;
 use kvorum_api::grpc::service::Service;
 use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_mvcc::{FEATURE_LEVEL, LsmStore, Reader};
-use kvorum_options::{InitialMember, MemberOptions};
+use kvorum_options::{InitialMember, MemberOptions, StartMode};
 use tokio::sync::Notify;
 use tonic::{Request, Response, Status};
 
@@ -279,8 +279,8 @@ fn disk_bytes(dir: &Path) -> u64 {
 
 fn stale_settings(options: &MemberOptions) -> Vec<String> {
     let settings = [
-        ("join", options.join),
-        ("join-through", !options.join_through.is_empty()),
+        ("join", options.start.mode == StartMode::Join),
+        ("join-through", options.start.mode.joins_through()),
         ("initial-backup", !options.formation.initial_backup.is_empty()),
         ("initial-snapshot", options.formation.initial_snapshot.is_some()),
         ("standby-of", options.standby.is_on()),

@@ -112,8 +112,13 @@ fn run(
     crate::backup::configure(&options)?;
     let listeners = Listeners::open(&options)?;
     Listeners::warn_of_exposure(&options);
-    if options.listen_client.iter().any(|address| address.port == 0) {
-        options.advertise_client = listeners.client_urls(&options);
+    if options
+        .network
+        .listen_client
+        .iter()
+        .any(|address| address.port == 0)
+    {
+        options.network.advertise_client = listeners.client_urls(&options);
     }
     let audit = Audit::start(&options.audit, &options.name).map_err(StartError::other)?;
     let runtime = replica_runtime()?;
@@ -183,7 +188,7 @@ fn run(
         discovery::note_removal(&options, &member.handle.status());
     }
     if restart.reason().is_some() {
-        options.stop_delay = Duration::ZERO;
+        options.serving.stop_delay = Duration::ZERO;
     }
     let result = finish_requests(end, &options, &member, server, &runtime);
     member.stop();
@@ -214,20 +219,21 @@ fn finish_requests(
 ) -> Result<(), ServeError> {
     match end {
         End::Stopped => {
-            if !options.stop_delay.is_zero() {
+            if !options.serving.stop_delay.is_zero() {
                 tracing::info!(
                     "stopping in {:?}; /readyz answers 503 until then",
-                    options.stop_delay
+                    options.serving.stop_delay
                 );
                 member.leave();
-                let _ = runtime
-                    .block_on(async { tokio::time::timeout(options.stop_delay, member.ended()).await });
+                let _ = runtime.block_on(async {
+                    tokio::time::timeout(options.serving.stop_delay, member.ended()).await
+                });
             }
             tracing::info!("stopping: transferring leadership and finishing requests");
-            let deadline = Instant::now() + options.drain_timeout;
-            member.hand_over(runtime, HANDOVER.min(options.drain_timeout / 2));
+            let deadline = Instant::now() + options.serving.drain_timeout;
+            member.hand_over(runtime, HANDOVER.min(options.serving.drain_timeout / 2));
             runtime.spawn(drain::give(
-                deadline - drain::margin(options.drain_timeout),
+                deadline - drain::margin(options.serving.drain_timeout),
                 member.inbox.clone(),
                 member.port.pending().clone(),
             ));
@@ -240,7 +246,7 @@ fn finish_requests(
         End::Removed => {
             // The replica has ended. Whoever waits for it must go to another member now.
             member.port.pending().close();
-            server.drain(HANDOVER.min(options.drain_timeout));
+            server.drain(HANDOVER.min(options.serving.drain_timeout));
             Err(ServeError::Removed)
         }
         End::Stranger(why) => Err(ServeError::Start(StartError::directory(options, why))),

@@ -151,7 +151,7 @@ fn serve(workers: usize) -> HttpServer {
         conditions: Conditions {
             handle: handle.clone(),
             audit: Default::default(),
-            quota: options.quota,
+            quota: options.storage.quota,
             of_runtime: Arc::new(|_| Vec::new()),
         },
         backup: None,

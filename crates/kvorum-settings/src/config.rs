@@ -18,6 +18,7 @@ mod file;
 pub mod installed;
 pub mod memory;
 mod settings;
+mod start_mode;
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -30,6 +31,7 @@ use kvorum_cli::text;
 use kvorum_options::MemberOptions;
 use settings::{COMMON, GROUPS, Kind, TABLE};
 pub use settings::{LogFormat, LogOptions, LogOutput};
+use start_mode::StartSettings;
 
 pub use crate::assignment::{Assignment, Flags, Origin};
 use crate::start::{self, StoreFlags, Variables};
@@ -43,16 +45,27 @@ pub struct ServeSettings {
     pub log: LogOptions,
     /// Keep all data in a temporary directory that is deleted at exit.
     pub in_memory: bool,
+    /// The settings from which [`ServeSettings::choose_start_mode`] derives the mode in `serve`.
+    pub(crate) start: StartSettings,
 }
 
 impl ServeSettings {
+    /// Combines the settings in `start`.
+    ///
+    /// # Errors
+    /// They contradict each other.
+    pub(crate) fn choose_start_mode(&mut self) -> Result<(), String> {
+        self.serve.start.mode = self.start.mode()?;
+        Ok(())
+    }
+
     /// Whether the member joins no cluster, and has no data yet.
     fn may_found(&self) -> bool {
         let dir = &self.serve.data_dir;
         // An earlier systemd unit kept the data in a subdirectory.
         let mut below = std::fs::read_dir(dir).into_iter().flatten().flatten();
         let has_data = !self.in_memory && (has_member(dir) || below.any(|entry| has_member(&entry.path())));
-        !has_data && !self.serve.join && self.serve.join_through.is_empty()
+        !has_data && !self.start.join && self.start.join_through.is_empty()
     }
 }
 
@@ -231,6 +244,7 @@ impl Configuration {
                 .push(format!("{given} is empty, and has no effect; remove it"));
         }
         data_dir::check(&config, words.data_dir_of_id.as_deref())?;
+        config.settings.choose_start_mode().map_err(Failure::usage)?;
         let checked = config.settings.serve.validate();
         checked.map_err(|e| Failure::usage(config.origins.substitute(&e.to_string())))?;
         // Under the name of a replaced system, its defaults are no surprise.
@@ -376,6 +390,7 @@ mod tests {
     use super::*;
     use crate::start::EnvFile;
     use clap::Args;
+    use kvorum_options::{JoinTokenSource, StartMode};
     use std::time::Duration;
 
     fn flags(args: &[&str]) -> Flags {
@@ -422,12 +437,15 @@ mod tests {
         )
         .unwrap();
         assert_eq!(config.settings.serve.name, "c");
-        assert_eq!(config.settings.serve.election_timeout, Duration::from_secs(1));
         assert_eq!(
-            config.settings.serve.heartbeat_interval,
+            config.settings.serve.raft.election_timeout,
+            Duration::from_secs(1)
+        );
+        assert_eq!(
+            config.settings.serve.raft.heartbeat_interval,
             Duration::from_millis(50)
         );
-        assert!(config.settings.serve.lease_reads);
+        assert!(config.settings.serve.raft.lease_reads);
         assert_eq!(config.settings.log.format, LogFormat::Json);
         let origin = |key: &str| {
             config
@@ -455,9 +473,13 @@ mod tests {
         let variables = [("KVORUM_LEASE_READS", "True"), ("KVORUM_DRAIN_TIMEOUT", "5")];
         let flags = ["--bootstrap=TRUE", "--audit-log", "-", "--log-outputs", "-"];
         let ServeSettings { serve, log, .. } = load(file, &variables, &flags).unwrap().settings;
-        let durations = [serve.election_timeout, serve.history, serve.drain_timeout];
+        let durations = [
+            serve.raft.election_timeout,
+            serve.storage.history,
+            serve.serving.drain_timeout,
+        ];
         assert_eq!(durations, [1, 6 * 3600, 5].map(Duration::from_secs));
-        assert!(serve.lease_reads && serve.bootstrap);
+        assert!(serve.raft.lease_reads && serve.start.mode == StartMode::Bootstrap);
         assert_eq!(serve.audit.output, Some(LogOutput::Stdout));
         assert_eq!(log.outputs, [LogOutput::Stdout]);
     }
@@ -506,7 +528,7 @@ mod tests {
     #[test]
     fn plaintext_for_clients_does_not_open_the_peer_port() {
         let clients = ["--allow-plaintext-clients", "--listen-client", "0.0.0.0:1"];
-        assert!(!load("", &[], &clients).unwrap().settings.serve.allow_plaintext);
+        assert!(!load("", &[], &clients).unwrap().settings.serve.plaintext.allow);
         fails("listen-peer = '0.0.0.0:2'", &[], &clients, "set peer-cert-file");
     }
 
@@ -591,7 +613,10 @@ mod tests {
             &["--quota-bytes=2048", "--key-bytes-max=8192"],
         )
         .unwrap();
-        assert_eq!(config.settings.serve.history, Duration::from_secs(7 * 3600));
+        assert_eq!(
+            config.settings.serve.storage.history,
+            Duration::from_secs(7 * 3600)
+        );
         let [history, quota] = &config.warnings[..] else {
             panic!("{:?}", config.warnings)
         };
@@ -662,6 +687,7 @@ mod tests {
             let shown: Vec<String> = config
                 .settings
                 .serve
+                .start
                 .initial_cluster
                 .iter()
                 .map(ToString::to_string)
@@ -691,6 +717,40 @@ mod tests {
         assert_eq!(json.as_array().unwrap().len(), TABLE.len());
     }
 
+    #[test]
+    fn the_settings_of_a_start_choose_one_mode() {
+        let mode = |args: &[&str]| load("", &[], args).unwrap().settings.serve.start.mode;
+        let (through, two) = ("--join-through=h:1", "--initial-cluster=node-1=h:2,b=h:3");
+        assert_eq!(mode(&[]), StartMode::Bootstrap);
+        assert_eq!(mode(&["--bootstrap=false"]), StartMode::Wait);
+        assert_eq!(mode(&["--join", two, through]), StartMode::Join);
+        assert_eq!(
+            mode(&["--bootstrap", through, "--join-token-file=t"]),
+            StartMode::JoinThrough {
+                addresses: vec!["h:1".parse().unwrap()],
+                token: Some(JoinTokenSource::File("t".into())),
+            }
+        );
+        let discover = "--discover=peers:1";
+        assert!(mode(&[discover]).discovers());
+
+        fails("", &[], &[discover, "--join"], "join conflicts with discover");
+        fails(
+            "",
+            &[],
+            &[discover, through],
+            "join-through conflicts with discover",
+        );
+        fails("", &[], &["--join-token-file=t"], "join-token needs join-through");
+        let token = format!("--join-token=17.{0}.{0}", "1".repeat(32));
+        fails(
+            "",
+            &[],
+            &[through, &token, "--join-token-file=t"],
+            "exclude each other",
+        );
+    }
+
     /// Users paste the output of `kvorum config` into bug reports, so it must not contain secrets.
     #[test]
     fn join_tokens_are_not_printed() {
@@ -698,7 +758,8 @@ mod tests {
         let token = format!("17.{secret}.{}", "0".repeat(32));
         let through = ["--join-through", "10.0.0.1:2379"];
         let config = load("", &[("KVORUM_JOIN_TOKEN", token.as_str())], &through).unwrap();
-        assert!(config.settings.serve.join_token.is_some());
+        let mode = &config.settings.serve.start.mode;
+        assert!(matches!(mode, StartMode::JoinThrough { token: Some(_), .. }));
         let mut printed = Vec::new();
         config.print_toml(&mut printed).unwrap();
         config.print_json(&mut printed).unwrap();
@@ -719,7 +780,7 @@ mod tests {
     fn urls_are_taken_for_other_members_and_not_to_listen() {
         let through = ["--join-through", "https://10.0.0.1:2379"];
         let config = load("", &[], &through).unwrap();
-        assert_eq!(config.settings.serve.join_through[0].to_string(), "10.0.0.1:2379");
+        assert_eq!(config.settings.start.join_through[0].to_string(), "10.0.0.1:2379");
         for option in ["--listen-client", "--listen-peer", "--listen-metrics"] {
             let error = load("", &[], &[option, "https://127.0.0.1:1"]).unwrap_err();
             assert!(error.contains("write 127.0.0.1:1"), "{error}");

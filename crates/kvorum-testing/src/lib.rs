@@ -89,9 +89,9 @@ impl Member {
         let address = Address::new(HOST, TcpListener::bind((HOST, 0))?.local_addr()?.port());
         let mut options = MemberOptions::default();
         options.data_dir = directory.path().join("data");
-        options.listen_client = vec![address.clone()];
-        options.listen_peer = address.clone();
-        options.drain_timeout = DRAIN_TIMEOUT;
+        options.network.listen_client = vec![address.clone()];
+        options.network.listen_peer = address.clone();
+        options.serving.drain_timeout = DRAIN_TIMEOUT;
         options.auth.bcrypt_cost = BCRYPT_COST_MIN;
         let (stop, stopped) = oneshot::channel();
         let (serve, served) = oneshot::channel();

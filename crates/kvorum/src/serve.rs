@@ -178,14 +178,19 @@ pub fn run_member(run: Run, on_error: impl FnOnce(&ServeError, &str)) -> Result<
     let stop = process::Stop::new();
     stop.on_signals()?;
     if run.until_stdin_closes {
-        stop.on_stdin_closed(options.stop_delay + options.drain_timeout);
+        stop.on_stdin_closed(options.serving.stop_delay + options.serving.drain_timeout);
     }
     let mut must_restart = false;
     let mut observer = Observer::default().on_restart(|| must_restart = true);
     if let Some(mut supervisor) = notify::Supervisor::find() {
         observer = observer.on_availability(move |now| supervisor.report(now));
     }
-    if options.listen_client.iter().any(|address| address.port == 0) {
+    if options
+        .network
+        .listen_client
+        .iter()
+        .any(|address| address.port == 0)
+    {
         // The caller has no other way to learn the port.
         observer = observer.on_ready(|urls| println!("{}", urls.join(",")));
     }

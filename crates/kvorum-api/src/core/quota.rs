@@ -84,7 +84,7 @@ pub(super) struct NearLimit;
 impl Core {
     /// The limits on this member's store.
     pub fn space_limits(&self) -> Limits {
-        self.handle.space_limits(self.options.quota.bytes as u64)
+        self.handle.space_limits(self.options.storage.quota.bytes as u64)
     }
 
     /// Whether the store would still be below its quota after growing by `bytes`.
@@ -98,7 +98,7 @@ impl Core {
     #[inline]
     fn claim(&self, bytes: u64) -> Option<(Claim<'_>, Room)> {
         let measurement = self.handle.measurement();
-        let limits = Limits::new(measurement.fill.quotas, self.options.quota.bytes as u64);
+        let limits = Limits::new(measurement.fill.quotas, self.options.storage.quota.bytes as u64);
         limits.lowest()?;
         let claim = self.handle.space().claim(bytes, measurement.measured_bytes);
         let room = Room {
@@ -194,7 +194,7 @@ impl Core {
     fn raise_lasting_alarm(&self) {
         let member = self.handle.identity().member_id;
         let alarm = (Alarm::NoSpace, member);
-        if !self.options.quota.alarm_stays || self.handle.state().cluster().alarms.contains(&alarm) {
+        if !self.options.storage.quota.alarm_stays || self.handle.state().cluster().alarms.contains(&alarm) {
             return;
         }
 

@@ -10,8 +10,8 @@ impl Core {
     /// it cannot be told from an option that nobody has set.
     pub fn ignored_settings(&self, cluster: &Settings) -> SharedSettings {
         let default = Settings::default();
-        let history_ms = u64::try_from(self.options.history.as_millis()).unwrap_or(u64::MAX);
-        let key_bytes_max = self.options.key_bytes_max as u64;
+        let history_ms = u64::try_from(self.options.storage.history.as_millis()).unwrap_or(u64::MAX);
+        let key_bytes_max = self.options.limits.key_bytes_max as u64;
         let ignored = |own: u64, others: [u64; 2]| (!others.contains(&own)).then_some(own);
         SharedSettings {
             history_ms: ignored(history_ms, [cluster.history_ms, default.history_ms]),

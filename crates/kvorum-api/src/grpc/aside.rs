@@ -75,8 +75,8 @@ impl StepAside {
             replica: core.handle.clone(),
             phase: core.phase.clone(),
             metrics: core.metrics.clone(),
-            patience: core.options.election_timeout * ELECTION_TIMEOUTS,
-            refuses_at_once: core.options.step_aside_at_once,
+            patience: core.options.raft.election_timeout * ELECTION_TIMEOUTS,
+            refuses_at_once: core.options.serving.step_aside_at_once,
             hasher: RandomState::new(),
             refusals: Mutex::default(),
         }

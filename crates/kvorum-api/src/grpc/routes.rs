@@ -354,7 +354,11 @@ impl RoutesBuilder {
 
     /// Sends clients to other members while this one has no leader, if its options allow that.
     pub fn stepping_aside(mut self, core: &Core) -> Self {
-        self.grpc.aside = core.options.step_aside.then(|| Arc::new(StepAside::of(core)));
+        self.grpc.aside = core
+            .options
+            .serving
+            .step_aside
+            .then(|| Arc::new(StepAside::of(core)));
         self
     }
 

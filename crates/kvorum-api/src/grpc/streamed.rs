@@ -127,7 +127,7 @@ impl<S> Drop for Streamed<S> {
 /// The timeout that the cluster has agreed on, or the default until it has one.
 pub(super) fn election_timeout_of(replica: &ReplicaHandle) -> Duration {
     match replica.status().cluster.election_timeout_ms {
-        0 => kvorum_options::MemberOptions::default().election_timeout,
+        0 => kvorum_options::MemberOptions::default().raft.election_timeout,
         ms => Duration::from_millis(ms),
     }
 }

@@ -101,7 +101,7 @@ impl SkipArgs {
         let skip_entries = self.skip_entry.split(',').map(str::trim);
         let skip_entries = skip_entries.filter(|entry| !entry.is_empty()).map(str::parse);
         let mut options = MemberOptions::default();
-        options.skip_entries = skip_entries
+        options.storage.skip_entries = skip_entries
             .collect::<Result<_, String>>()
             .map_err(Failure::usage)?;
         Ok(options)
@@ -116,7 +116,7 @@ impl MemberArgs {
     ) -> Result<MemberOptions, Failure> {
         options.name = self.name.clone();
         options.data_dir = data_dir.to_owned();
-        options.initial_cluster = self.initial_cluster.clone();
+        options.start.initial_cluster = self.initial_cluster.clone();
         options.cluster_token = self.cluster_token.clone();
         options
             .validate()
@@ -204,7 +204,7 @@ pub(crate) fn of_backup(
     how: &RestoreOptions,
     is_json: bool,
 ) -> Result<(), Failure> {
-    if options.initial_cluster.len() > 1 && !matches!(at, Some(Moment::Revision(_) | Moment::Time(_))) {
+    if options.start.initial_cluster.len() > 1 && !matches!(at, Some(Moment::Revision(_) | Moment::Time(_))) {
         return Err(Failure::usage(
             "all members must be restored from the same point in time; give --at with a time or a revision from `kvorum backup list`",
         ));

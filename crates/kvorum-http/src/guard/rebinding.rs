@@ -29,7 +29,7 @@ pub(super) fn refusal(host: &str) -> String {
 }
 
 fn applies<B>(core: &Core, request: &Request<B>) -> bool {
-    if !core.options.host_whitelist.is_empty() {
+    if !core.options.network.host_whitelist.is_empty() {
         return true;
     }
     core.options.etcd.identity.is_none()
@@ -58,9 +58,9 @@ fn is_configured(core: &Core, host: &str) -> bool {
         .values()
         .flat_map(|member| &member.client_urls);
     let own_peer = options.peer_address().host;
-    let mut entries = (options.host_whitelist.iter())
+    let mut entries = (options.network.host_whitelist.iter())
         .chain(&options.surfaces.cors)
-        .chain(&options.advertise_client)
+        .chain(&options.network.advertise_client)
         .chain([&own_peer])
         .chain(of_members);
     entries.any(|entry| entry == "*" || host_of_url(entry).eq_ignore_ascii_case(host))

@@ -47,9 +47,7 @@ pub(crate) fn configure(options: &mut MemberOptions) -> Result<Option<Roster>, S
             roster.size
         );
     }
-    options.advertise_peer = Some(roster.members[roster.own].address.clone());
-    // Only the lobby founds.
-    options.bootstrap = false;
+    options.network.advertise_peer = Some(roster.members[roster.own].address.clone());
     Ok(Some(roster))
 }
 

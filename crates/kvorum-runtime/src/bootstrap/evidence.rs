@@ -1,32 +1,28 @@
 //! What the options contribute to the [decision](kvorum_node::start) of a start.
 
 use kvorum_node::start::{Evidence, Plan, Wish};
-use kvorum_options::MemberOptions;
+use kvorum_options::{MemberOptions, StartMode};
 
 /// `ordinal` is the member's position in `--discover`.
 pub(super) fn of_options(options: &MemberOptions, ordinal: Option<usize>) -> Evidence {
-    let wish = if let Some(own) = ordinal {
-        Wish::Discover(own)
-    } else if options.join {
-        Wish::Join
-    } else if !options.join_through.is_empty() {
-        Wish::JoinThrough
-    } else if options.standby.is_on() {
-        Wish::Standby
-    } else if options.bootstrap {
-        Wish::Found
-    } else {
-        Wish::None
+    let wish = match (&options.start.mode, ordinal) {
+        (_, Some(own)) => Wish::Discover(own),
+        (StartMode::Join, _) => Wish::Join,
+        (StartMode::JoinThrough { .. }, _) => Wish::JoinThrough,
+        _ if options.standby.is_on() => Wish::Standby,
+        (StartMode::Bootstrap, _) => Wish::Found,
+        (StartMode::Wait | StartMode::Discover(_), _) => Wish::None,
     };
     Evidence {
         wish,
         may_wait: options.may_wait(),
         is_standby: options.standby.is_on(),
-        listens_before_founding: !options.listen_before_founding.is_zero(),
-        lacks_names: !options.unnamed_founders.is_empty(),
-        has_other_initial_members: options.initial_cluster.len() + options.unnamed_founders.len() > 1,
+        listens_before_founding: !options.start.listen_before_founding.is_zero(),
+        lacks_names: !options.start.unnamed_founders.is_empty(),
+        has_other_initial_members: options.start.initial_cluster.len() + options.start.unnamed_founders.len()
+            > 1,
         shares_peer_port: options.shares_peer_port(),
-        has_store_elsewhere: options.store_dir.is_some(),
+        has_store_elsewhere: options.storage.store_dir.is_some(),
         ..Evidence::default()
     }
 }

@@ -33,8 +33,8 @@ pub(super) fn learn(
 }
 
 async fn collect(options: &MemberOptions, calls: &Calls) -> Vec<InitialMember> {
-    let mut initial_members = options.initial_cluster.clone();
-    let mut missing = options.unnamed_founders.clone();
+    let mut initial_members = options.start.initial_cluster.clone();
+    let mut missing = options.start.unnamed_founders.clone();
     let (mut pause, mut reported) = (BACKOFF.0, None);
     loop {
         let mut still = Vec::new();

@@ -61,7 +61,7 @@ pub(super) fn wait(
     }
 
     context.lobby.close();
-    if options.serve_when_voter {
+    if options.start.serve_when_voter {
         let why = "this member is not a voter yet";
         hold(member, context, pending(), || (!member.is_voter()).then_some(why))?;
     }

@@ -18,7 +18,7 @@ use encoding_rs::UTF_8;
 use kvorum_node::peers::Hello;
 use kvorum_node::start::{Caller, Invitation};
 use kvorum_options::join_token::{JoinToken, NoJoinToken};
-use kvorum_options::{Address, MemberOptions};
+use kvorum_options::{Address, JoinTokenSource, MemberOptions, StartMode};
 use kvorum_proto::grpc_health::v1::HealthCheckRequest;
 use kvorum_proto::grpc_health::v1::health_client::HealthClient;
 use kvorum_proto::kvorum::v1::kvorum_client::KvorumClient;
@@ -69,18 +69,17 @@ pub(super) async fn join(
     incarnation: u128,
     caller: Option<&Caller>,
 ) -> Result<Invitation, StartError> {
+    let (addresses, token) = match &options.start.mode {
+        StartMode::JoinThrough { addresses, token } => (addresses.as_slice(), token.as_ref()),
+        _ => (&[][..], None),
+    };
     let joiner = Joiner {
         options,
         calls,
         incarnation,
-        token: token_of(options)?,
+        token: token.map(read_token).transpose()?,
     };
-    let mut endpoints: Vec<_> = options
-        .join_through
-        .iter()
-        .cloned()
-        .map(JoinEndpoint::Client)
-        .collect();
+    let mut endpoints: Vec<_> = addresses.iter().cloned().map(JoinEndpoint::Client).collect();
     if let Some(caller) = caller {
         tracing::warn!(
             "member {} of a running cluster expects this member at {}, but the data directory is empty: \
@@ -93,10 +92,10 @@ pub(super) async fn join(
     joiner.until_joined(&endpoints).await
 }
 
-/// The configured join token. `join_token_file` takes precedence over `join_token`.
-fn token_of(options: &MemberOptions) -> Result<Option<JoinToken>, StartError> {
-    let Some(path) = &options.join_token_file else {
-        return Ok(options.join_token.clone());
+fn read_token(source: &JoinTokenSource) -> Result<JoinToken, StartError> {
+    let path = match source {
+        JoinTokenSource::Given(token) => return Ok(token.clone()),
+        JoinTokenSource::File(path) => path,
     };
     let refused = |why: String| StartError::Other(format!("join-token-file {}: {why}", path.display()));
     let mut bytes = Vec::new();
@@ -107,7 +106,6 @@ fn token_of(options: &MemberOptions) -> Result<Option<JoinToken>, StartError> {
     let (text, ..) = UTF_8.decode(&bytes);
     text.trim()
         .parse()
-        .map(Some)
         .map_err(|error: NoJoinToken| refused(error.to_string()))
 }
 
@@ -120,7 +118,7 @@ struct Joiner<'a> {
 
 impl Joiner<'_> {
     async fn until_joined(&self, join_endpoints: &[JoinEndpoint]) -> Result<Invitation, StartError> {
-        let join_timeout = self.options.join_timeout;
+        let join_timeout = self.options.start.join_timeout;
         let deadline = Instant::now() + join_timeout;
         let mut pause = BACKOFF.0;
         let mut failures = JoinFailures::default();

@@ -215,7 +215,7 @@ impl<'a, 'c> Waiting<'a, 'c> {
                 Step::Adopt | Step::Lock => return Ok(Round::Reopen),
                 Step::Ask(question) => self.ask(question, volume)?,
                 Step::LearnNames => {
-                    options.initial_cluster = names::learn(options, self.context)?;
+                    options.start.initial_cluster = names::learn(options, self.context)?;
                     self.evidence.lacks_names = false;
                     return Ok(Round::Reopen);
                 }

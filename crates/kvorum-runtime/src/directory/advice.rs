@@ -1,7 +1,7 @@
 //! How a member that cannot use its files returns to its cluster. The steps depend on how the member is started.
 
 use kvorum_model::shell::word;
-use kvorum_options::MemberOptions;
+use kvorum_options::{MemberOptions, StartMode};
 
 /// What keeps a member from using its files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,8 +20,8 @@ pub(crate) fn way_back(options: &MemberOptions, loss: Loss) -> String {
     const AS_EXISTING: &str = "--initial-cluster-state=existing and all members in --initial-cluster";
     let name = word(&options.name);
     let replace = format!("run `kvorum member replace {name}`");
-    let asks_peers = options.may_wait() && options.initial_cluster.len() > 1;
-    let discovers = options.formation.discover.is_some();
+    let asks_peers = options.may_wait() && options.start.initial_cluster.len() > 1;
+    let discovers = options.start.mode.discovers();
 
     let steps = match loss {
         Loss::DamagedLog if discovers => {
@@ -46,10 +46,10 @@ pub(crate) fn way_back(options: &MemberOptions, loss: Loss) -> String {
         _ if options.etcd.identity.is_some() => format!(
             "{replace}, then start this member with {AS_EXISTING}: it sets its data aside and rejoins"
         ),
-        _ if options.join_token.is_some() || options.join_token_file.is_some() => {
+        _ if matches!(options.start.mode, StartMode::JoinThrough { token: Some(_), .. }) => {
             format!("{replace}, then start this member with an empty directory and a new join token; {KEEP}")
         }
-        _ if !options.join_through.is_empty() || !options.listen_before_founding.is_zero() => {
+        _ if options.start.mode.joins_through() || !options.start.listen_before_founding.is_zero() => {
             format!("{replace}, then start this member with an empty directory; {KEEP}")
         }
         _ => format!(

@@ -67,7 +67,9 @@ pub(crate) fn is_shared(dir: &Path) -> bool {
 
 /// Whether the entry is the configured directory of the log or of the store, or one of its parents.
 fn is_configured(options: &MemberOptions, entry: &Path) -> bool {
-    let mut parts = [&options.log_dir, &options.store_dir].into_iter().flatten();
+    let mut parts = [&options.storage.log_dir, &options.storage.store_dir]
+        .into_iter()
+        .flatten();
     parts.any(|part| part.starts_with(entry))
 }
 
@@ -400,7 +402,7 @@ mod tests {
     fn the_former_directory_is_used_unless_the_present_one_holds_data() {
         let chosen = |names: &[&str], log_dir: Option<&str>| {
             let (dir, mut options) = directory(names);
-            options.log_dir = log_dir.map(|name| dir.path().join(name));
+            options.storage.log_dir = log_dir.map(|name| dir.path().join(name));
             find_data_dir(&options, Path::new("data")).map(|chosen| chosen != dir.path())
         };
         for present in [

@@ -84,8 +84,8 @@ pub(crate) struct Places {
 impl Places {
     pub(crate) fn of(options: &MemberOptions) -> Places {
         Places {
-            log: options.log_dir.clone(),
-            store: options.store_dir.clone(),
+            log: options.storage.log_dir.clone(),
+            store: options.storage.store_dir.clone(),
             ..Places::at(&options.data_dir)
         }
     }

@@ -107,7 +107,7 @@ fn interrupted_discard_spares_a_store_that_it_was_not_about() {
     let (dir, mut options) = member(Layout::Top);
     fs::write(options.data_dir.join(DISCARDING), "7 /former/store").unwrap();
     fs::remove_file(options.data_dir.join(IDENTITY)).unwrap();
-    options.store_dir = Some(dir.path().join("other"));
+    options.storage.store_dir = Some(dir.path().join("other"));
     let other = write_store(&dir.path().join("other"));
 
     prepare(&options).unwrap();

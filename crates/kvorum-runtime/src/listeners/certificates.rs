@@ -23,9 +23,10 @@ pub(super) fn of_clients(options: &MemberOptions) -> ServerOptions {
             Endpoint::Tls(address) => Some(address.clone()),
             Endpoint::Tcp(_) | Endpoint::Unix(_) => None,
         });
-    let urls = options.advertise_client.iter();
+    let urls = options.network.advertise_client.iter();
     let advertised = urls.filter_map(|url| url.split_once("://")?.1.parse().ok());
     let addresses = options
+        .network
         .listen_client
         .iter()
         .cloned()
@@ -48,7 +49,7 @@ pub(super) fn of_peers(options: &MemberOptions) -> Result<Option<Arc<PeerTls>>, 
     let addresses = options
         .peer_addresses()
         .into_iter()
-        .chain([options.listen_peer.clone()]);
+        .chain([options.network.listen_peer.clone()]);
     let own = is_own.then(|| stored(options, &dir, addresses)).flatten();
     let open = |peer| PeerTls::open(&peer, &options.tls, options.takes_plaintext()).map(Arc::new);
     if options.has_peer_tls_only_for_calls() {

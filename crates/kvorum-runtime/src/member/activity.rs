@@ -47,7 +47,12 @@ pub(super) fn is_exposed(options: &MemberOptions) -> bool {
         Endpoint::Tls(address) => is_tls_open && !address.is_loopback(),
         Endpoint::Unix(_) => false,
     };
-    (is_tls_open && options.listen_client.iter().any(|address| !address.is_loopback()))
+    (is_tls_open
+        && options
+            .network
+            .listen_client
+            .iter()
+            .any(|address| !address.is_loopback()))
         || options.etcd.listeners.iter().any(is_open)
 }
 

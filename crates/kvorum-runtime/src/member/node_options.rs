@@ -25,23 +25,23 @@ pub(crate) fn node_options(
         cluster: identity.cluster_id(),
         boot,
         seed: random()? as u64,
-        election_timeout: options.election_timeout.as_micros() as u64,
-        heartbeat_interval: options.heartbeat_interval.as_micros() as u64,
+        election_timeout: options.raft.election_timeout.as_micros() as u64,
+        heartbeat_interval: options.raft.heartbeat_interval.as_micros() as u64,
         pre_vote: options.etcd.pre_vote,
-        lease_reads: options.lease_reads,
+        lease_reads: options.raft.lease_reads,
         append_bytes_max: MIB,
-        append_entries_max: options.append_entries_max,
-        check_quorum: drawn(options.check_quorum)?.as_micros() as u64,
+        append_entries_max: options.raft.append_entries_max,
+        check_quorum: drawn(options.raft.check_quorum)?.as_micros() as u64,
         window_messages: 64,
         window_bytes: 8 * MIB,
         uncommitted_bytes_max: 64 * MIB,
         cache_bytes_max: options.memory_parts().log_tail,
         apply_bytes_max: 4 * MIB,
         // The log writes an entry in one piece, and stops the member at a larger one.
-        entry_bytes_max: (options.request_bytes_max + 64 * 1024)
+        entry_bytes_max: (options.limits.request_bytes_max + 64 * 1024)
             .min(kvorum_wal::Options::default().batch_bytes_max - 1024),
         promote_lag_bytes: MIB as u64,
-        retain_bytes_max: options.log_bytes_max as u64,
+        retain_bytes_max: options.storage.log_bytes_max as u64,
     };
     Ok(kvorum_node::Options {
         raft,
@@ -51,15 +51,15 @@ pub(crate) fn node_options(
             0 => random()?.max(1),
             agreed => agreed,
         },
-        held_requests_max: options.requests_max,
+        held_requests_max: options.limits.requests_max,
         forward_bytes_max: MIB,
         batch_bytes_max: 4 * MIB,
         log_writes_open_max: 2,
         lease_checkpoint_interval: LEASE_CHECKPOINT_INTERVAL,
         keeps_addresses: options.etcd.identity.is_some(),
         compacts_by_age: options.etcd.compaction.is_none(),
-        history_ms: u64::try_from(options.history.as_millis()).unwrap_or(u64::MAX),
-        key_bytes_max: options.key_bytes_max as u64,
+        history_ms: u64::try_from(options.storage.history.as_millis()).unwrap_or(u64::MAX),
+        key_bytes_max: options.limits.key_bytes_max as u64,
         preferred_leaders: options.formation.preferred_leaders.clone(),
         last_resort_leaders: options.formation.last_resort_leaders.clone(),
     })
@@ -92,9 +92,9 @@ pub(crate) fn initial_records(options: &MemberOptions) -> Vec<MemberRecord> {
 
 pub(super) fn store_options(options: &MemberOptions, identity: &Identity) -> lsm::Options {
     lsm::Options {
-        memtable_bytes: options.memtable_bytes as u64,
+        memtable_bytes: options.storage.memtable_bytes as u64,
         stagger: Some(identity.member),
-        cache_bytes: options.cache_bytes as u64,
+        cache_bytes: options.storage.cache_bytes as u64,
         ..lsm::Options::default()
     }
 }
@@ -106,7 +106,7 @@ pub(super) fn machine_options(options: &MemberOptions) -> kvorum_mvcc::Options {
         hint_bytes: memory.places,
         key_index_bytes: memory.key_index,
         removals_per_second: options.etcd.removals_per_second,
-        skip: options.skip_entries.iter().copied().collect(),
+        skip: options.storage.skip_entries.iter().copied().collect(),
         ..kvorum_mvcc::Options::default()
     }
 }

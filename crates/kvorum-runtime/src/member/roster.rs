@@ -65,7 +65,7 @@ pub(crate) fn initial_members(options: &MemberOptions, identity: &Identity) -> B
 /// has served before, or if the others are silent or empty, so nothing else shows that it has no replicas.
 pub(crate) fn warn_if_apart(options: &MemberOptions, identity: &Identity, configuration: &Configuration) {
     let is_alone = identity.initial_members == [identity.member] && configuration.members().len() == 1;
-    if is_alone && options.initial_cluster.len() > 1 {
+    if is_alone && options.start.initial_cluster.len() > 1 {
         tracing::warn!(
             "--initial-cluster lists other members, but this data directory is a cluster of one, and its writes reach \
              none of them; restore each member with --initial-cluster, or add them to this one with `kvorum member add`"

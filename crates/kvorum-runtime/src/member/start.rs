@@ -150,7 +150,7 @@ impl Recovered {
             record.peer_addresses.extend(listed.peer_addresses.clone());
         }
         warn_if_apart(options, &identity, replica.node.raft().latest_configuration());
-        let piece_bytes = options.memtable_bytes / 4;
+        let piece_bytes = options.storage.memtable_bytes / 4;
         let limit = kvorum_mvcc::MemoryLimit::new(identity.member, boot, piece_bytes);
         replica.apply.machine_mut().limit_memory(limit);
         Ok(Recovered {
@@ -196,8 +196,9 @@ impl Wiring {
         } = recovered;
         let (identity, Replica { node, apply, .. }) = (&directory.identity, replica);
         let workers = std::thread::available_parallelism().map_or(2, usize::from).min(8);
-        let writes = WriteBudget::new(options.write_limit());
-        let mailbox: Arc<Mailbox<Notice>> = Arc::new(Mailbox::new(options.requests_max, writes.clone()));
+        let writes = WriteBudget::new(options.limits.write_limit());
+        let mailbox: Arc<Mailbox<Notice>> =
+            Arc::new(Mailbox::new(options.limits.requests_max, writes.clone()));
         let shown = Shown {
             cluster_id: identity.cluster_id(),
             member_id: identity.member,
@@ -207,8 +208,9 @@ impl Wiring {
         };
         let handle_options = HandleOptions {
             shards: workers,
-            requests_max: options.requests_max,
+            requests_max: options.limits.requests_max,
             request_bytes_max: options
+                .limits
                 .request_bytes_max
                 .min(kvorum_wal::Options::default().batch_bytes_max),
             txn_ops_max: options.etcd.txn_ops_max,
@@ -240,7 +242,7 @@ impl Wiring {
         let metrics = Arc::new(Metrics::new(Detail {
             rpc_durations: options.etcd.rpc_durations,
             slow_request: options.etcd.slow_request,
-            quota_bytes: options.quota.bytes as u64,
+            quota_bytes: options.storage.quota.bytes as u64,
         }));
         metrics.source({
             let writes = writes.clone();
@@ -436,7 +438,7 @@ fn run_threads(
     let entries = log.reader();
     let writer = workers::log_writer(log, space.clone(), &wiring)?;
     let measure = workers::deletion_meter(apply.machine().reader(), &wiring);
-    let quota_bytes = options.quota.bytes as u64;
+    let quota_bytes = options.storage.quota.bytes as u64;
     let applier = workers::applier(apply, piece_bytes, quota_bytes, space, &wiring, &network)?;
     let hub = workers::watch_hub(watch_driver, &wiring)?;
     let reader = workers::log_reader(entries, &applier, &wiring)?;
@@ -489,8 +491,8 @@ fn run_threads(
 
 fn hub_options(options: &MemberOptions) -> HubOptions {
     HubOptions {
-        ring_bytes: options.watch_ring_bytes,
-        stream_bytes_max: options.watch_stream_bytes_max,
+        ring_bytes: options.limits.watch_ring_bytes,
+        stream_bytes_max: options.limits.watch_stream_bytes_max,
         ..HubOptions::default()
     }
 }
@@ -546,7 +548,7 @@ fn start_reports(
         conditions: Conditions {
             handle: wiring.handle.clone(),
             audit: wiring.audit.clone(),
-            quota: options.quota,
+            quota: options.storage.quota,
             of_runtime: activity::detector(options.clone(), wiring.state.clone(), net, backup),
         },
         backup: backup.map(RunningBackup::report),

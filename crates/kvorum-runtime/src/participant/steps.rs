@@ -65,7 +65,7 @@ impl Participant {
         let mut is_due = true;
         loop {
             let status = handle.status();
-            let lacks_size = self.options.formation.discover.is_some() && Size::of(&status.cluster).is_none();
+            let lacks_size = self.options.start.mode.discovers() && Size::of(&status.cluster).is_none();
             let is_unsettled = !status.connected || lacks_size;
             let mut has_stage = false;
             if is_due || is_unsettled {

@@ -95,14 +95,14 @@ impl Calls {
         Calls {
             tls,
             to_client_ports,
-            migrate_to_tls: options.migrate_to_tls,
-            allow_plaintext_clients: options.allow_plaintext_clients,
+            migrate_to_tls: options.plaintext.migrate_to_tls,
+            allow_plaintext_clients: options.plaintext.allow_clients,
             has_client_tls: own.is_on(),
             plaintext_peers,
             is_etcd: options.etcd.identity.is_some(),
             timeouts: PeerTimeouts {
-                vote: options.vote_timeout,
-                append: options.append_timeout,
+                vote: options.raft.vote_timeout,
+                append: options.raft.append_timeout,
             },
             in_plaintext: Arc::default(),
         }

@@ -80,7 +80,7 @@ impl OwnHistory {
 
     /// Whether members rejoin by themselves when they start with an empty directory.
     fn discovers(&self) -> bool {
-        self.options.formation.discover.is_some()
+        self.options.start.mode.discovers()
     }
 
     fn read(&self) -> History {

@@ -65,7 +65,7 @@ impl Room {
     pub(super) fn count(options: &MemberOptions, survey: &Survey, demand: Demand) -> Result<Room, String> {
         let host = &survey.reports[0];
         let reserve_bytes = host.data.running().map_or(0, |running| running.reserve_bytes);
-        let floor_bytes = reserve_bytes + FLUSHES_IN_FLIGHT * options.memtable_bytes as u64;
+        let floor_bytes = reserve_bytes + FLUSHES_IN_FLIGHT * options.storage.memtable_bytes as u64;
         // The temporary files are gone before the new log is created.
         let needed = demand.store_bytes + LOG_BYTES.max(demand.scratch_bytes + floor_bytes);
         let room = Room { demand, floor_bytes };

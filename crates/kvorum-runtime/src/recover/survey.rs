@@ -94,7 +94,7 @@ impl Survey {
             // A stopped host makes no progress, so it is not waited for.
             let mut running = survey.reports.iter().skip(usize::from(host.is_stopped()));
             let is_leader_in_doubt = survey.has_leader_of_minority()
-                && began.elapsed() < HEARSAY_ELECTION_TIMEOUTS * options.election_timeout;
+                && began.elapsed() < HEARSAY_ELECTION_TIMEOUTS * options.raft.election_timeout;
             match running.find(|report| is_busy_with_files(report)) {
                 None if further.is_empty() && !is_leader_in_doubt => {
                     survey

@@ -73,8 +73,8 @@ pub(crate) fn describe_all(options: &MemberOptions, present: &History) -> Vec<St
     let recovered = recovery_of(&options.data_dir).and_then(|recovery| recovery.origin.source);
     let homes = [&options.data_dir]
         .into_iter()
-        .chain(&options.log_dir)
-        .chain(&options.store_dir);
+        .chain(&options.storage.log_dir)
+        .chain(&options.storage.store_dir);
     let dirs: Vec<PathBuf> = homes.flat_map(|home| aside::list(home)).collect();
     let mut lines = Vec::new();
     for dir in &dirs {

@@ -27,7 +27,7 @@ pub(crate) fn create_stage(options: &MemberOptions, successor: Uuid) -> io::Resu
     let usual = journal::path(&options.data_dir, &stage_name(successor));
     let in_store = store_dir(options).join(stage_name(successor));
     create_dir(&usual)?;
-    if options.store_dir.is_none() && !store_dir(options).exists() {
+    if options.storage.store_dir.is_none() && !store_dir(options).exists() {
         return Ok(usual);
     }
     create_dir(&store_dir(options))?;

@@ -21,7 +21,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// Whether this start has a longer history than the last one. That is unknown at the first start, and after an upgrade from 0.7.0.
 pub(crate) fn is_raised(options: &MemberOptions) -> bool {
     let last_ms = HISTORY.read(&options.data_dir);
-    last_ms.is_some_and(|last_ms| is_longer(options.history.as_millis(), last_ms))
+    last_ms.is_some_and(|last_ms| is_longer(options.storage.history.as_millis(), last_ms))
 }
 
 /// A history of 0 has no limit.
@@ -37,7 +37,7 @@ pub(crate) fn start(options: &MemberOptions, handle: &ReplicaHandle, runtime: &H
         return is_raising;
     }
     if !is_raised(options) {
-        note(&options.data_dir, options.history);
+        note(&options.data_dir, options.storage.history);
         return is_raising;
     }
 
@@ -45,7 +45,7 @@ pub(crate) fn start(options: &MemberOptions, handle: &ReplicaHandle, runtime: &H
     let raise = Raise {
         handle: handle.clone(),
         data_dir: options.data_dir.clone(),
-        history: options.history,
+        history: options.storage.history,
     };
     let flag = is_raising.clone();
     runtime.spawn(async move {

@@ -15,8 +15,8 @@ async fn server_with(condition: Condition) -> Option<Server> {
     let mut setting = Setting::default();
     if matches!(condition, Condition::Quota | Condition::QuotaBeforeAlarm) {
         setting.configure = Box::new(move |options| {
-            options.quota.bytes = 1;
-            options.quota.alarm_stays = condition == Condition::QuotaBeforeAlarm;
+            options.storage.quota.bytes = 1;
+            options.storage.quota.alarm_stays = condition == Condition::QuotaBeforeAlarm;
         });
     }
 

@@ -175,7 +175,7 @@ fn with_quota(alarm_stays: bool) -> Server {
         alarm_stays,
     };
     Server::with(Setting {
-        configure: Box::new(move |options| options.quota = quota),
+        configure: Box::new(move |options| options.storage.quota = quota),
         ..Setting::default()
     })
 }

@@ -154,11 +154,11 @@ impl Setting {
     fn options(&self) -> MemberOptions {
         let mut options = MemberOptions::default();
         options.name = "n7".to_owned();
-        options.request_timeout = self.request_timeout;
-        options.requests_max = self.requests_max;
-        options.request_bytes_max = self.request_bytes_max;
-        options.write_bytes_max = self.write_bytes_max;
-        options.range_bytes_max = self.range_bytes_max;
+        options.serving.request_timeout = self.request_timeout;
+        options.limits.requests_max = self.requests_max;
+        options.limits.request_bytes_max = self.request_bytes_max;
+        options.limits.write_bytes_max = self.write_bytes_max;
+        options.limits.range_bytes_max = self.range_bytes_max;
         options.etcd.watch_progress = self.progress_interval;
         options.surfaces = self.surfaces.clone();
         options.auth = self.auth;
@@ -245,8 +245,8 @@ impl Server {
     pub fn with(setting: Setting) -> Server {
         let options = setting.options();
         let machine = StateMachine::open(MemStore::new(), kvorum_mvcc::Options::default()).unwrap();
-        let writes = WriteBudget::new(options.write_bytes_max);
-        let mailbox = Arc::new(Mailbox::new(options.requests_max, writes.clone()));
+        let writes = WriteBudget::new(options.limits.write_bytes_max);
+        let mailbox = Arc::new(Mailbox::new(options.limits.requests_max, writes.clone()));
         let identity = Identity {
             cluster_id: CLUSTER,
             member_id: MEMBER,
@@ -256,8 +256,8 @@ impl Server {
         };
         let handle_options = HandleOptions {
             shards: setting.workers,
-            requests_max: options.requests_max,
-            request_bytes_max: options.request_bytes_max,
+            requests_max: options.limits.requests_max,
+            request_bytes_max: options.limits.request_bytes_max,
             txn_ops_max: options.etcd.txn_ops_max,
             request_timeout: options.request_limit(),
             auth: options.auth,
@@ -281,7 +281,7 @@ impl Server {
             time_ms: 1,
             ..Behaviour::default()
         }));
-        let budget = Budget::new(options.range_bytes_max);
+        let budget = Budget::new(options.limits.range_bytes_max);
         let (phase, phases) = tokio::sync::watch::channel(Phase::Serving);
         let peers = ScriptedPeers {
             behaviour: behaviour.clone(),
@@ -392,7 +392,7 @@ fn reporter(options: &MemberOptions, handle: &ReplicaHandle, hub: &WatchHandle, 
         conditions: Conditions {
             handle: handle.clone(),
             audit: audit.clone(),
-            quota: options.quota,
+            quota: options.storage.quota,
             of_runtime: Arc::new(|_| Vec::new()),
         },
         backup: None,

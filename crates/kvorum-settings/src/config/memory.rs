@@ -158,11 +158,11 @@ pub fn summary(options: &MemberOptions) -> String {
     let size = |bytes: usize| format_size(bytes as u64);
     format!(
         "memory: {available} available; limits: memtable {}, cache {}, writes {}, range responses {}, watch events {}",
-        size(options.memtable_bytes),
-        size(options.cache_bytes),
-        size(options.write_bytes_max),
-        size(options.range_bytes_max),
-        size(options.watch_ring_bytes),
+        size(options.storage.memtable_bytes),
+        size(options.storage.cache_bytes),
+        size(options.limits.write_bytes_max),
+        size(options.limits.range_bytes_max),
+        size(options.limits.watch_ring_bytes),
     )
 }
 

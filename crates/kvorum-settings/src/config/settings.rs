@@ -545,13 +545,13 @@ pub(super) static TABLE: &[Setting] = &[
         "log-dir",
         "DIR",
         "Directory of the Raft log [default: `log` in data-dir]",
-        serve.log_dir
+        serve.storage.log_dir
     ),
     optional_path!(
         "store-dir",
         "DIR",
         "Directory of the store [default: `store` in data-dir]",
-        serve.store_dir
+        serve.storage.store_dir
     ),
     switch!(
         "in-memory",
@@ -563,7 +563,7 @@ pub(super) static TABLE: &[Setting] = &[
         "NAME=HOST:PORT,...",
         "Names and peer addresses of the initial members, including this one. Defines the cluster if the data \
          directory is empty; keep it afterwards, because it still supplies addresses",
-        serve.initial_cluster
+        serve.start.initial_cluster
     ),
     setting!(
         "discover",
@@ -571,7 +571,7 @@ pub(super) static TABLE: &[Setting] = &[
         List,
         "Bootstrap, join or rejoin the cluster automatically. The peers are in this list, or in this domain, where the member STEM-N is \
          at STEM-N.DOMAIN:PORT",
-        serve.formation.discover,
+        start.discover,
         |discover: &Option<Discover>| discover.as_ref().map_or(String::new(), ToString::to_string),
         |text: &str| (!text.is_empty()).then(|| parsed(text)).transpose()
     ),
@@ -679,25 +679,25 @@ pub(super) static TABLE: &[Setting] = &[
     switch!(
         "bootstrap",
         "Start a new cluster if the data directory is empty",
-        serve.bootstrap
+        start.bootstrap
     ),
     duration!(
         "listen-before-founding",
         "Time to wait before starting a new cluster (0: no wait, but 3s for a standby). If a peer from a running cluster \
          connects during the wait, this member joins that cluster instead",
-        serve.listen_before_founding
+        serve.start.listen_before_founding
     ),
     switch!(
         "join",
         "Join a running cluster after `kvorum member add` or `kvorum member replace`",
-        serve.join
+        start.join
     ),
     list!(
         "join-through",
         "HOST:PORT",
         "Client address of a running member through which to join its cluster; requires join-token, unless the members \
          run with --open-join",
-        serve.join_through
+        start.join_through
     ),
     Setting {
         key: "join-token",
@@ -706,7 +706,7 @@ pub(super) static TABLE: &[Setting] = &[
         help: "Token for join-through, from `kvorum member token create`; `kvorum config` does not print it",
         show: |_| String::new(),
         set: |settings, text| {
-            settings.serve.join_token = match text {
+            settings.start.join_token = match text {
                 "" => None,
                 text => Some(parsed(text)?),
             };
@@ -717,24 +717,24 @@ pub(super) static TABLE: &[Setting] = &[
         "join-token-file",
         "FILE",
         "File with the token for join-through; alternative to join-token",
-        serve.join_token_file
+        start.join_token_file
     ),
     duration!(
         "join-timeout",
         "Time limit for joining a cluster",
-        serve.join_timeout
+        serve.start.join_timeout
     ),
     switch!(
         "serve-when-voter",
         "Serve clients only after this member has become a voter",
-        serve.serve_when_voter
+        serve.start.serve_when_voter
     ),
     setting!(
         "listen-client",
         "HOST:PORT",
         List,
         "Addresses to listen on for clients",
-        serve.listen_client,
+        serve.network.listen_client,
         |all: &Vec<_>| joined(all),
         own_addresses
     ),
@@ -743,7 +743,7 @@ pub(super) static TABLE: &[Setting] = &[
         "HOST:PORT",
         List,
         "Additional addresses to listen on for clients; an address that is in use is skipped",
-        serve.listen_client_optional,
+        serve.network.listen_client_optional,
         |all: &Vec<_>| joined(all),
         own_addresses
     ),
@@ -752,7 +752,7 @@ pub(super) static TABLE: &[Setting] = &[
         "HOST:PORT",
         Text,
         "Address to listen on for the other members; may be one of the addresses in listen-client",
-        serve.listen_peer,
+        serve.network.listen_peer,
         ToString::to_string,
         own_address
     ),
@@ -776,20 +776,20 @@ pub(super) static TABLE: &[Setting] = &[
         "peer-domain",
         "DOMAIN",
         "Domain of the initial members: a host name without a dot, such as node-1, is also looked up as node-1.DOMAIN",
-        serve.peer_domain
+        serve.network.peer_domain
     ),
     list!(
         "unnamed-founders",
         "HOST:PORT",
         "Peer addresses of initial members whose names are unknown; the names are fetched from these addresses before \
          the cluster starts",
-        serve.unnamed_founders
+        serve.start.unnamed_founders
     ),
     list!(
         "advertise-client",
         "URL",
         "Client URLs to advertise [default: derived from listen-client]",
-        serve.advertise_client
+        serve.network.advertise_client
     ),
     Setting {
         key: "advertise-peer",
@@ -800,12 +800,13 @@ pub(super) static TABLE: &[Setting] = &[
         show: |settings| {
             settings
                 .serve
+                .network
                 .advertise_peer
                 .as_ref()
                 .map_or(String::new(), ToString::to_string)
         },
         set: |settings, text| {
-            settings.serve.advertise_peer = if text.is_empty() {
+            settings.serve.network.advertise_peer = if text.is_empty() {
                 None
             } else {
                 Some(parsed(text)?)
@@ -829,7 +830,7 @@ pub(super) static TABLE: &[Setting] = &[
         "HOST,...",
         "Further host names that HTTP requests without TLS may use; * for all. With a list, all client ports refuse unknown \
          domain names [default: only ports on loopback refuse them, while authentication is disabled]",
-        serve.host_whitelist
+        serve.network.host_whitelist
     ),
     number!(
         "service-key-max-len",
@@ -854,23 +855,23 @@ pub(super) static TABLE: &[Setting] = &[
     switch!(
         "allow-plaintext",
         "Allow unencrypted connections from other machines to a member without certificates",
-        serve.allow_plaintext
+        serve.plaintext.allow
     ),
     switch!(
         "allow-plaintext-clients",
         "Allow unencrypted connections from other machines to client ports without a certificate",
-        serve.allow_plaintext_clients
+        serve.plaintext.allow_clients
     ),
     switch!(
         "allow-plaintext-peers",
         "Allow unencrypted connections from other machines to a peer port without a certificate",
-        serve.allow_plaintext_peers
+        serve.plaintext.allow_peers
     ),
     switch!(
         "migrate-to-tls",
         "Also accept plaintext on ports with a certificate, while a running cluster moves to TLS. Until this is removed, \
          neither clients nor members need a certificate",
-        serve.migrate_to_tls
+        serve.plaintext.migrate_to_tls
     ),
     optional_path!(
         "cert-file",
@@ -1000,80 +1001,80 @@ pub(super) static TABLE: &[Setting] = &[
         ms,
         "election-timeout",
         "Minimum time without a leader before an election",
-        serve.election_timeout
+        serve.raft.election_timeout
     ),
     duration!(
         ms,
         "heartbeat-interval",
         "Interval between the leader's heartbeats",
-        serve.heartbeat_interval
+        serve.raft.heartbeat_interval
     ),
     duration!(
         ms,
         "check-quorum",
         "How long a leader waits for responses from a majority before it steps down (0: two election timeouts). The \
          actual wait is random, between this value and twice this value",
-        serve.check_quorum
+        serve.raft.check_quorum
     ),
     duration!(
         ms,
         "vote-timeout",
         "Time limit for opening the peer connection that carries votes and heartbeats; 0 means 4s",
-        serve.vote_timeout
+        serve.raft.vote_timeout
     ),
     duration!(
         ms,
         "append-timeout",
         "How long to wait for a peer to respond to log entries before reconnecting; 0: no limit",
-        serve.append_timeout
+        serve.raft.append_timeout
     ),
     number!(
         "append-entries-max",
         "Maximum number of log entries in one message to another member",
-        serve.append_entries_max
+        serve.raft.append_entries_max
     ),
     duration!(
         "start-delay",
         "Minimum delay before a started member takes part in the cluster; the actual delay is random, up to twice this value",
-        serve.start_delay
+        serve.start.delay
     ),
     switch!(
         "lease-reads",
         "Serve linearizable reads from a leader lease; relies on bounded clock drift",
-        serve.lease_reads
+        serve.raft.lease_reads
     ),
     switch!(
         "step-aside",
         "After two election timeouts without a leader, refuse calls so that gRPC clients retry them on another member",
-        serve.step_aside
+        serve.serving.step_aside
     ),
     switch!(
         "step-aside-at-once",
         "Refuse calls without letting them wait for a leader first; faster in a partition, but they fail if no member has a leader",
-        serve.step_aside_at_once
+        serve.serving.step_aside_at_once
     ),
     duration!(
         h,
         "history",
         "How long automatic compaction keeps old revisions (0: forever). Applies when the cluster is bootstrapped or \
          restored, and when a member restarts with a longer value; `kvorum settings` also changes it",
-        serve.history
+        serve.storage.history
     ),
     duration!(
         "request-timeout",
         "Time limit of ordinary reads and writes; 0 means 5s plus two election timeouts",
-        serve.request_timeout
+        serve.serving.request_timeout
     ),
     duration!(
         "stop-delay",
         "How long to keep serving requests after SIGTERM; meanwhile /readyz returns 503, so that load balancers stop \
          sending traffic",
-        serve.stop_delay
+        serve.serving.stop_delay
     ),
     duration!(
         "drain-timeout",
         "Time limit of a graceful stop",
-        serve.drain_timeout
+        serve.serving.drain_timeout
     ),
     setting!(
         "log-format",
@@ -1167,13 +1168,13 @@ pub(super) static TABLE: &[Setting] = &[
     size!(
         "request-bytes-max",
         "Maximum size of a request",
-        serve.request_bytes_max
+        serve.limits.request_bytes_max
     ),
     size!(
         "key-bytes-max",
         "Maximum length of a key, at most 32000 bytes. Applies when the cluster is bootstrapped or restored; `kvorum settings` \
          raises it later",
-        serve.key_bytes_max
+        serve.limits.key_bytes_max
     ),
     number!(
         "max-txn-ops",
@@ -1183,44 +1184,44 @@ pub(super) static TABLE: &[Setting] = &[
     number!(
         "requests-max",
         "Maximum number of waiting requests of each kind: writes, linearizable reads, lease renewals, administration",
-        serve.requests_max
+        serve.limits.requests_max
     ),
     size!(
         "write-bytes-max",
         "Maximum total size of writes waiting to be appended to the Raft log, and of large writes waiting for their response; further writes are refused",
-        serve.write_bytes_max
+        serve.limits.write_bytes_max
     ),
     number!(
         "connections-max",
         "Maximum number of client connections",
-        serve.connections_max
+        serve.limits.connections_max
     ),
     size!(
         "range-bytes-max",
         "Memory for all responses that are being read or sent; further reads wait. A sorted range must fit into it, \
          others may be larger. The limits for watchers and for requests in progress follow from it",
-        serve.range_bytes_max
+        serve.limits.range_bytes_max
     ),
     size!(
         "watch-ring-bytes",
         "Size of the buffer of recent events for watchers",
-        serve.watch_ring_bytes
+        serve.limits.watch_ring_bytes
     ),
     size!(
         "watch-stream-bytes-max",
         "Maximum size of unsent events in one watch stream",
-        serve.watch_stream_bytes_max
+        serve.limits.watch_stream_bytes_max
     ),
     size!(
         "quota-bytes",
         "Size of the store at which writes are refused; 0: no limit",
-        serve.quota.bytes
+        serve.storage.quota.bytes
     ),
     switch!(
         "quota-alarm-stays",
         "Raise an alarm when the store exceeds quota-bytes, as etcd does; all members then refuse writes until you run \
          `etcdctl alarm disarm`",
-        serve.quota.alarm_stays
+        serve.storage.quota.alarm_stays
     ),
     setting!(
         "auth-token",
@@ -1255,24 +1256,24 @@ pub(super) static TABLE: &[Setting] = &[
     size!(
         "memtable-bytes",
         "Size of the store's memtable, at least 16KiB",
-        serve.memtable_bytes
+        serve.storage.memtable_bytes
     ),
     size!(
         "cache-bytes",
         "Size of the store's cache of blocks and large values",
-        serve.cache_bytes
+        serve.storage.cache_bytes
     ),
     list!(
         "skip-entry",
         "INDEX-CHECKSUM,...",
         "Log entries to skip because they cannot be applied. A member that stops at such an entry prints its \
          INDEX-CHECKSUM; set that value on all members",
-        serve.skip_entries
+        serve.storage.skip_entries
     ),
     size!(
         "log-bytes-max",
         "Maximum size of the log that a restart replays",
-        serve.log_bytes_max
+        serve.storage.log_bytes_max
     ),
     list!(
         "standby-of",

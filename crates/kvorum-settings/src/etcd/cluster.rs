@@ -67,7 +67,7 @@ pub fn sockets(values: &Values, serve: &mut MemberOptions) -> Result<(), String>
     } else {
         Serves::Grpc
     };
-    serve.listen_client.clear();
+    serve.network.listen_client.clear();
     for (name, all, serves) in [
         ("listen-client-urls", &listen, first),
         ("listen-client-http-urls", &http, Serves::Http),
@@ -81,9 +81,9 @@ pub fn sockets(values: &Values, serve: &mut MemberOptions) -> Result<(), String>
                 Scheme::Https => Endpoint::Tls(address()?),
             };
             match (at, serves) {
-                (Endpoint::Tls(address), Serves::All) => serve.listen_client.push(address),
+                (Endpoint::Tls(address), Serves::All) => serve.network.listen_client.push(address),
                 (Endpoint::Tcp(address), Serves::All) if !has_certificate => {
-                    serve.listen_client.push(address)
+                    serve.network.listen_client.push(address)
                 }
                 (at, serves) => serve.etcd.listeners.push(Listener { at, serves }),
             }
@@ -92,9 +92,9 @@ pub fn sockets(values: &Values, serve: &mut MemberOptions) -> Result<(), String>
     let name = "listen-peer-urls";
     let peers = urls(values, name)?;
     let mut peers = peer_addresses(name, &peers, Url::bind_address)?.into_iter();
-    serve.listen_peer = peers.next().expect("there is a default");
+    serve.network.listen_peer = peers.next().expect("there is a default");
     serve.etcd.listen_peer_also = peers.collect();
-    serve.advertise_client = advertised(values, "advertise-client-urls", &listen[0])?
+    serve.network.advertise_client = advertised(values, "advertise-client-urls", &listen[0])?
         .iter()
         .map(ToString::to_string)
         .collect();
@@ -165,14 +165,14 @@ pub fn directories(values: &Values, serve: &mut MemberOptions, notes: &mut Vec<S
             PathBuf::from(format!("{name}.etcd"))
         }
     };
-    serve.log_dir = values
+    serve.storage.log_dir = values
         .given("wal-dir")
         .filter(|path| !path.is_empty())
         .map(PathBuf::from);
 }
 
-/// Sets the cluster that this member starts or joins.
-pub fn membership(values: &Values, serve: &mut MemberOptions, has_data: bool) -> Result<(), String> {
+/// Sets the cluster that this member starts or joins. Returns whether it joins.
+pub fn membership(values: &Values, serve: &mut MemberOptions, has_data: bool) -> Result<bool, String> {
     let name = &serve.name.clone();
     serve.cluster_token = values.text("initial-cluster-token").to_owned();
     let listen = urls(values, "listen-peer-urls")?;
@@ -211,9 +211,7 @@ pub fn membership(values: &Values, serve: &mut MemberOptions, has_data: bool) ->
         // As in etcd, the cluster recognizes a joining member by its entry in the list, whatever it advertises.
         own_addresses = peer_addresses("initial-cluster", listed_urls(&cluster, name), Url::address)?;
     }
-    // A member with data joins too, if its cluster has removed it and added it again.
-    serve.join = joins && cluster.len() > 1;
-    serve.initial_cluster = cluster
+    serve.start.initial_cluster = cluster
         .iter()
         .map(|(name, urls)| {
             let addresses = peer_addresses("initial-cluster", &urls[..1], Url::address)?;
@@ -223,7 +221,7 @@ pub fn membership(values: &Values, serve: &mut MemberOptions, has_data: bool) ->
             })
         })
         .collect::<Result<_, String>>()?;
-    serve.advertise_peer = own_addresses.first().cloned();
+    serve.network.advertise_peer = own_addresses.first().cloned();
     let texts = |urls: &[Url]| urls.iter().map(ToString::to_string).collect();
     serve.etcd.identity = Some(EtcdIdentity {
         founders: cluster
@@ -232,7 +230,8 @@ pub fn membership(values: &Values, serve: &mut MemberOptions, has_data: bool) ->
             .collect(),
         advertise_peer: own_addresses,
     });
-    Ok(())
+    // A member with data joins too, if its cluster has removed it and added it again.
+    Ok(joins && cluster.len() > 1)
 }
 
 fn read_cluster(text: &str, name: &str) -> Result<Members, String> {

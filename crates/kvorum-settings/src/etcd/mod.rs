@@ -130,7 +130,7 @@ pub fn check_file(path: &Path, is_initialized: IsInitialized) -> Result<CheckedF
 fn planned(values: Values, is_initialized: IsInitialized) -> Result<MemberPlan, Failure> {
     let mut own = own_configuration()?;
     if !own.origins.is_given("key-bytes-max") {
-        own.settings.serve.key_bytes_max = kvorum_options::etcd::KEY_BYTES_MAX;
+        own.settings.serve.limits.key_bytes_max = kvorum_options::etcd::KEY_BYTES_MAX;
     }
     let mut plan = plan::plan(values, own.settings, is_initialized).map_err(Failure::error)?;
     let valid = plan.settings.serve.validate();

@@ -75,7 +75,7 @@ pub fn plan(
     watching(&values, &mut plan)?;
     auth(&values, &mut plan)?;
     let serve = &mut plan.settings.serve;
-    serve.force_new_cluster = Some(values.is_set("force-new-cluster"));
+    serve.etcd.force_new_cluster = values.is_set("force-new-cluster");
     serve.surfaces.health_as_etcd = true;
     serve.surfaces.errors_as_text = true;
     // Nobody has chosen etcd's default, `*`, for the routes that etcd lacks.
@@ -95,7 +95,8 @@ pub fn plan(
     }
     tls::translate(&values, serve, &mut plan.warnings)?;
     cluster::sockets(&values, serve)?;
-    cluster::membership(&values, serve, has_data)?;
+    plan.settings.start.join = cluster::membership(&values, serve, has_data)?;
+    plan.settings.choose_start_mode()?;
     Ok(plan)
 }
 
@@ -252,8 +253,8 @@ fn timing(values: &Values, serve: &mut MemberOptions) -> Result<(), String> {
             "--election-timeout[{election}ms] is too long, and should be set less than {longest}ms"
         ));
     }
-    serve.heartbeat_interval = Duration::from_millis(heartbeat);
-    serve.election_timeout = Duration::from_millis(election);
+    serve.raft.heartbeat_interval = Duration::from_millis(heartbeat);
+    serve.raft.election_timeout = Duration::from_millis(election);
     Ok(())
 }
 
@@ -269,7 +270,7 @@ fn limits(values: &Values, plan: &mut MemberPlan) -> Result<(), String> {
         ));
     }
     let small = |name: &str| usize::try_from(values.number(name)).unwrap_or(usize::MAX);
-    serve.quota = Quota {
+    serve.storage.quota = Quota {
         bytes: usize::try_from(quota).unwrap_or(usize::MAX),
         alarm_stays: true,
     };
@@ -284,7 +285,7 @@ fn limits(values: &Values, plan: &mut MemberPlan) -> Result<(), String> {
             "exceeded recommended request limit: --max-request-bytes={request} is more than {REQUEST_BYTES_ADVISED}"
         ));
     }
-    serve.request_bytes_max = request.min(REQUEST_BYTES_MAX) as usize;
+    serve.limits.request_bytes_max = request.min(REQUEST_BYTES_MAX) as usize;
     serve.etcd.txn_ops_max = small("max-txn-ops");
     let streams = values.number("max-concurrent-streams");
     serve.etcd.streams_max = u32::try_from(streams)

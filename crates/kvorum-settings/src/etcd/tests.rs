@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use kvorum_options::etcd::{Compaction, Endpoint, Serves};
-use kvorum_options::{Address, MemberOptions};
+use kvorum_options::{Address, MemberOptions, StartMode};
 use kvorum_options::{AuthToken, SignMethod};
 
 use super::command_line::{Invocation, read};
@@ -312,17 +312,25 @@ fn without_flags_it_is_etcds_default_member() {
         ("default", Some("default.etcd"))
     );
     assert_eq!(serve.cluster_token, "etcd-cluster");
-    let shown: Vec<String> = serve.listen_client.iter().map(ToString::to_string).collect();
+    let shown: Vec<String> = serve
+        .network
+        .listen_client
+        .iter()
+        .map(ToString::to_string)
+        .collect();
     assert_eq!(
-        (shown.join(","), serve.listen_peer.to_string()),
+        (shown.join(","), serve.network.listen_peer.to_string()),
         ("localhost:2379".into(), "localhost:2380".into())
     );
     assert_eq!(serve.client_urls(), ["http://localhost:2379"]);
     assert_eq!(serve.initial_members().len(), 1);
-    assert_eq!((serve.quota.bytes, serve.quota.alarm_stays), (2 << 30, true));
+    assert_eq!(
+        (serve.storage.quota.bytes, serve.storage.quota.alarm_stays),
+        (2 << 30, true)
+    );
     assert_eq!(serve.etcd.compaction, Some(Compaction::Off));
-    assert_eq!(serve.election_timeout, Duration::from_secs(1));
-    assert_eq!(serve.heartbeat_interval, Duration::from_millis(100));
+    assert_eq!(serve.raft.election_timeout, Duration::from_secs(1));
+    assert_eq!(serve.raft.heartbeat_interval, Duration::from_millis(100));
     assert_eq!(serve.etcd.slow_request, Duration::from_millis(300));
     assert_eq!(
         (serve.etcd.learners_max, serve.etcd.strict_reconfiguration),
@@ -339,8 +347,11 @@ fn without_flags_it_is_etcds_default_member() {
 
 #[test]
 fn values_mean_what_they_mean_in_etcd() {
-    assert_eq!(served("--quota-backend-bytes=-1").quota.bytes, 0);
-    assert_eq!(served("--quota-backend-bytes=16777216").quota.bytes, 16 << 20);
+    assert_eq!(served("--quota-backend-bytes=-1").storage.quota.bytes, 0);
+    assert_eq!(
+        served("--quota-backend-bytes=16777216").storage.quota.bytes,
+        16 << 20
+    );
     assert!(planned("--quota-backend-bytes=9000000000").unwrap().warnings[0].contains("quota exceeds"));
     let compaction = |line: &str| served(line).etcd.compaction.unwrap();
     for (retention, expected) in [
@@ -422,7 +433,7 @@ fn values_mean_what_they_mean_in_etcd() {
         "{:?}",
         large.warnings
     );
-    assert_eq!(large.settings.serve.request_bytes_max, 16 << 20);
+    assert_eq!(large.settings.serve.limits.request_bytes_max, 16 << 20);
     fails("--max-concurrent-streams=5000000000", "more than 4294967295");
     let AuthToken::Jwt(jwt) = served("--auth-token=jwt,pub-key=a.pem,sign-method=RS256").auth_token else {
         panic!("expected JSON Web Tokens");
@@ -476,7 +487,7 @@ fn sockets_are_opened_for_what_they_are() {
         "--listen-client-urls=http://127.0.0.1:1,unix:///tmp/k.sock --advertise-client-urls=http://h.example:1 \
          --listen-metrics-urls=http://127.0.0.1:2 --listen-peer-urls=http://127.0.0.1:3,http://127.0.0.2:3",
     );
-    assert_eq!(serve.listen_client.len(), 1);
+    assert_eq!(serve.network.listen_client.len(), 1);
     let more: Vec<_> = serve.etcd.listeners.iter().map(|l| (&l.at, l.serves)).collect();
     assert_eq!(more[0], (&Endpoint::Unix("/tmp/k.sock".into()), Serves::All));
     assert_eq!(
@@ -487,7 +498,7 @@ fn sockets_are_opened_for_what_they_are() {
         )
     );
     assert_eq!(serve.etcd.listen_peer_also.len(), 1);
-    assert_eq!(serve.advertise_client, ["http://h.example:1"]);
+    assert_eq!(serve.network.advertise_client, ["http://h.example:1"]);
     let split = served(
         "--listen-client-urls=http://127.0.0.1:1 --listen-client-http-urls=http://127.0.0.1:2 \
          --advertise-client-urls=http://127.0.0.1:1",
@@ -498,7 +509,7 @@ fn sockets_are_opened_for_what_they_are() {
         .iter()
         .map(|listener| listener.serves)
         .collect();
-    assert!(split.listen_client.is_empty());
+    assert!(split.network.listen_client.is_empty());
     assert_eq!(kinds, [Serves::Grpc, Serves::Http]);
     assert_eq!(split.probe_addresses().count(), 1);
     fails(
@@ -534,7 +545,7 @@ fn clients_are_served_by_the_schemes_of_the_urls() {
         "{tls} --listen-client-urls=https://127.0.0.1:1,http://127.0.0.1:2 --advertise-client-urls=https://h:1 \
          --listen-metrics-urls=http://127.0.0.1:3"
     ));
-    assert_eq!(serve.listen_client, [Address::new("127.0.0.1", 1)]);
+    assert_eq!(serve.network.listen_client, [Address::new("127.0.0.1", 1)]);
     let others: Vec<&Endpoint> = serve.etcd.listeners.iter().map(|listener| &listener.at).collect();
     let plain = [2, 3].map(|port| Endpoint::Tcp(Address::new("127.0.0.1", port)));
     assert_eq!(others, plain.iter().collect::<Vec<_>>());
@@ -647,8 +658,9 @@ fn members_are_initial_or_join() {
         serve.initial_member_addresses(&serve.initial_members()[2]),
         ["127.0.0.1:3", "127.0.0.1:4"]
     );
-    assert!(!serve.join);
-    assert!(served(&format!("{line} --initial-cluster-state existing")).join);
+    assert_eq!(serve.start.mode, StartMode::Bootstrap);
+    let existing = served(&format!("{line} --initial-cluster-state existing"));
+    assert_eq!(existing.start.mode, StartMode::Join);
     // Without `--initial-cluster`, a member starts a cluster of one.
     let alone = served("--name n9 --initial-advertise-peer-urls http://127.0.0.1:9");
     assert_eq!(alone.initial_members()[0].to_string(), "n9=127.0.0.1:9");
@@ -723,7 +735,10 @@ fn joining_member_is_identified_by_its_own_entry() {
     let line = "--name b --initial-cluster-state existing --initial-cluster a=http://127.0.0.1:1,b=http://127.0.0.1:2";
     for advertised in ["", "--initial-advertise-peer-urls http://127.0.0.1:3"] {
         let serve = served(&format!("{line} {advertised}"));
-        assert_eq!(serve.peer_addresses(), [serve.initial_cluster[1].address.clone()]);
+        assert_eq!(
+            serve.peer_addresses(),
+            [serve.start.initial_cluster[1].address.clone()]
+        );
     }
 }
 

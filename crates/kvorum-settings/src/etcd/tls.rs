@@ -140,7 +140,7 @@ fn peers(values: &Values, serve: &mut MemberOptions, warnings: &mut Vec<String>)
     }
     // For `allow-plaintext`, the later check of all options has the better message.
     if let Some(plain) = listen.iter().find(|url| !is_secure(url))
-        && !(serve.migrate_to_tls || serve.allow_plaintext)
+        && !(serve.plaintext.migrate_to_tls || serve.plaintext.allow)
     {
         return Err(format!(
             "--listen-peer-urls: {secure} and {plain}: use either TLS or plaintext for all URLs"

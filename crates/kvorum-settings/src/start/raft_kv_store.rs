@@ -81,21 +81,30 @@ impl StoreFlags {
     /// Says what these flags have selected, if one is set.
     pub(crate) fn warning(&self, options: &MemberOptions, in_memory: bool) -> Option<String> {
         let flag = self.first()?;
-        let mut addresses: Vec<String> = options.listen_client.iter().map(Address::to_string).collect();
+        let mut addresses: Vec<String> = options
+            .network
+            .listen_client
+            .iter()
+            .map(Address::to_string)
+            .collect();
         let port = self.port.unwrap_or(PORT);
         let advice = match addresses.contains(&every_interface(port)) {
             true => format!("use --listen-client 127.0.0.1:{port} instead"),
             false => format!("remove --{flag}"),
         };
-        if !options.listen_client.contains(&options.listen_peer) {
-            addresses.push(options.listen_peer.to_string());
+        if !options
+            .network
+            .listen_client
+            .contains(&options.network.listen_peer)
+        {
+            addresses.push(options.network.listen_peer.to_string());
         }
-        for optional in &options.listen_client_optional {
+        for optional in &options.network.listen_client_optional {
             if !addresses.contains(&optional.to_string()) {
                 addresses.push(format!("{optional} (if it is free)"));
             }
         }
-        let encryption = if options.allow_plaintext || options.allow_plaintext_clients {
+        let encryption = if options.plaintext.allow || options.plaintext.allow_clients {
             " with plaintext allowed"
         } else {
             ""

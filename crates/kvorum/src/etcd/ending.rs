@@ -45,7 +45,7 @@ fn is_fatal(error: &ServeError, options: &MemberOptions) -> bool {
 
 /// The data of kvorum and of etcd is in subdirectories, also if it is set aside.
 fn is_without_data(options: &MemberOptions) -> bool {
-    let mut elsewhere = options.log_dir.iter().chain(&options.store_dir);
+    let mut elsewhere = options.storage.log_dir.iter().chain(&options.storage.store_dir);
     !has_data(&options.data_dir)
         && has_only(&options.data_dir, |entry| is_note(entry) || is_empty(entry))
         && elsewhere.all(|dir| is_empty(dir))
@@ -87,7 +87,8 @@ mod tests {
         ] {
             let root = tempfile::tempdir().unwrap();
             let mut options = MemberOptions::default();
-            (options.data_dir, options.log_dir) = (root.path().join("data"), Some(root.path().join("wal")));
+            (options.data_dir, options.storage.log_dir) =
+                (root.path().join("data"), Some(root.path().join("wal")));
             let errors = [
                 ServeError::Listen(String::new()),
                 StartError::Other(String::new()).into(),

@@ -37,7 +37,9 @@ impl Core {
         let mut changes = self.handle.leaderless_since();
         loop {
             let since = *changes.borrow_and_update();
-            let due = since.map_or(latest, |since| latest.min(since + self.options.election_timeout));
+            let due = since.map_or(latest, |since| {
+                latest.min(since + self.options.raft.election_timeout)
+            });
             tokio::select! {
                 Ok(()) = changes.changed() => {}
                 () = tokio::time::sleep_until(due.into()), if since.is_some() => return,

@@ -59,8 +59,8 @@ impl Files {
     pub(super) fn of(options: &MemberOptions) -> Files {
         Files::at(
             &options.data_dir,
-            options.log_dir.as_deref(),
-            options.store_dir.as_deref(),
+            options.storage.log_dir.as_deref(),
+            options.storage.store_dir.as_deref(),
         )
     }
 

@@ -256,7 +256,7 @@ impl<'a> Adopter<'a> {
         };
         let is_current = |id| find(id).is_some_and(|member| revision(member) >= revision(&self.own));
         self.converted_at
-            .is_some_and(|at| at.elapsed() < 2 * self.options.election_timeout)
+            .is_some_and(|at| at.elapsed() < 2 * self.options.raft.election_timeout)
             && self.configuration.voters.iter().any(|id| find(*id).is_none())
             && !self.configuration.has_quorum(is_current)
     }

@@ -79,7 +79,7 @@ fn inherit(options: &mut MemberOptions) -> Result<(), StartError> {
         .flat_map(|address| address.parse())
         .collect();
     if let Some(flags) = options.etcd.identity.as_mut().filter(|_| !addresses.is_empty()) {
-        options.advertise_peer = addresses.first().cloned();
+        options.network.advertise_peer = addresses.first().cloned();
         flags.advertise_peer = addresses;
     }
     Ok(())

@@ -86,7 +86,7 @@ impl Replay {
             cache_bytes: memory.records,
             hint_bytes: memory.places,
             key_index_bytes: memory.key_index,
-            skip: options.skip_entries.iter().copied().collect(),
+            skip: options.storage.skip_entries.iter().copied().collect(),
             ..kvorum_mvcc::Options::default()
         })?;
         machine.set_reads_previous(false);

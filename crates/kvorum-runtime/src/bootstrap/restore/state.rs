@@ -33,8 +33,8 @@ pub(crate) struct State {
 /// Creates the store for a [`State`] in `dir`.
 pub(crate) fn new_store(options: &MemberOptions, dir: &Path) -> Result<LsmStore, StoreError> {
     let options = lsm::Options {
-        memtable_bytes: options.memtable_bytes as u64,
-        cache_bytes: options.cache_bytes as u64,
+        memtable_bytes: options.storage.memtable_bytes as u64,
+        cache_bytes: options.storage.cache_bytes as u64,
         // Only the restore itself reads it, and may take long.
         view_age_max: Duration::MAX,
         ..lsm::Options::default()
@@ -128,7 +128,7 @@ impl State {
         }
         let work =
             tempfile::tempdir_in(scratch).map_err(|error| ErrorKind::Target.in_directory(scratch, error))?;
-        let survivor = Survivor::open(from, work.path(), &options.skip_entries)?;
+        let survivor = Survivor::open(from, work.path(), &options.storage.skip_entries)?;
         State::of_survivor(&survivor, store, progress)
     }
 
@@ -174,7 +174,7 @@ impl State {
             return Err(kvorum_etcd::Error::Unsupported(why.to_owned()));
         }
         let replay = Replay::new(
-            options.election_timeout.as_millis() as u64,
+            options.raft.election_timeout.as_millis() as u64,
             options.auth.bcrypt_cost,
         );
         let in_doubt = etcd.last().index - etcd.committed();
@@ -236,7 +236,10 @@ impl State {
         founding.revision_bump = revision_bump;
         founding.keeps_alarms = self.etcd_key_bytes.is_some() && self.follows.is_none();
         founding.following = self.follows.map(|source| Following::new(source, self.bump));
-        if let Some(longest) = self.etcd_key_bytes.filter(|bytes| *bytes > options.key_bytes_max) {
+        if let Some(longest) = self
+            .etcd_key_bytes
+            .filter(|bytes| *bytes > options.limits.key_bytes_max)
+        {
             let limit = longest.next_power_of_two().min(limits::KEY_BYTES_CEILING);
             founding.key_bytes_min = limit as u64;
             notes.push(format!(

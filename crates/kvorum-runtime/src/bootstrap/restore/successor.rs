@@ -121,7 +121,7 @@ impl Staged {
                 continue;
             }
             copied.map_err(|error| ErrorKind::Target.in_directory(&work, error))?;
-            let survivor = Survivor::open_copy(dir, &work, &options.skip_entries)?;
+            let survivor = Survivor::open_copy(dir, &work, &options.storage.skip_entries)?;
             let state = State::of_survivor(&survivor, new_store(options, &stage.join("store"))?, progress)?;
             drop(survivor);
             clear(&work)?;

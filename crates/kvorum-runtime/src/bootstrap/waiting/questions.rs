@@ -58,7 +58,7 @@ impl Waiting<'_, '_> {
         context.answer_peers(
             "this member has an empty data directory and is checking whether its cluster already exists",
         )?;
-        let timeout = match options.listen_before_founding {
+        let timeout = match options.start.listen_before_founding {
             Duration::ZERO => LISTENING,
             chosen => chosen,
         };

@@ -52,7 +52,7 @@ impl Volume {
             stored: OnceCell::new(),
         };
         volume.refuse_strange_content()?;
-        if options.formation.discover.is_some() {
+        if options.start.mode.discovers() {
             volume.convert_old_notes()?;
         }
         Ok(volume)
@@ -322,7 +322,7 @@ impl Volume {
         if !self.options.formation.has_initial_data() {
             refuse_unfinished_restore(dir).map_err(|why| why.at_start(dir))?;
             self.store(initial::identity(&self.options, incarnation), feature_level)?;
-            if self.options.formation.discover.is_some() {
+            if self.options.start.mode.discovers() {
                 tracing::info!("bootstrapping a new, empty cluster");
                 // This cluster was asked for, so it is no leftover of other options.
                 self.write(|dir| USED.write(dir, incarnation))?;

@@ -1,6 +1,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_backup::{Membership, Point};
+use kvorum_options::StartMode;
 
 use super::*;
 use crate::participant::message::{Data, Inspection, ReplicaReport, Report, RunningReport, SiteReport};
@@ -163,7 +164,7 @@ impl Scene {
         let mut options = MemberOptions::default();
         options.name = "a".to_owned();
         options.backup.to = "/backup".to_owned();
-        options.formation.discover = Some(self.discover.parse().unwrap());
+        options.start.mode = StartMode::Discover(self.discover.parse().unwrap());
         options
     }
 
