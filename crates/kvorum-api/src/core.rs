@@ -28,7 +28,7 @@ use kvorum_model::{Alarm, Command, CommandLimits, Error, Revision, SizedCommand}
 use kvorum_mvcc::{Applied, Unread};
 use kvorum_node::discovery::Wanted;
 pub use kvorum_options::WIRE_OVERHEAD_BYTES;
-use kvorum_options::{InitialMember, MemberOptions};
+use kvorum_options::{InitialMember, Key, MemberOptions};
 use kvorum_port::http::Phase;
 use kvorum_proto::etcdserverpb::ResponseHeader;
 use kvorum_proto::{Outcome, refused};
@@ -399,7 +399,7 @@ impl Core {
                 format!(
                     "{error}: the limit is {} bytes ({})",
                     limits.request_bytes_max,
-                    self.options.worded("--request-bytes-max")
+                    self.options.spelling.flag(Key::RequestBytesMax)
                 )
             }
             error => error.to_string(),

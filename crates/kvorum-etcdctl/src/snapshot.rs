@@ -85,7 +85,7 @@ pub fn restore(path: &Path, matches: &ArgMatches) -> Result<(), Failed> {
         restoring::warn_of_reused_revisions(report.restored.revision, otherwise);
     }
     restoring::give_to_owner(&options.data_dir)?;
-    if let Some(log_dir) = &options.log_dir {
+    if let Some(log_dir) = &options.storage.log_dir {
         restoring::give_to_owner(log_dir)?;
     }
     let (keys, revision, dir) = (

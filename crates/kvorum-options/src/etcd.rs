@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::{Address, MemberOptions, NAME_BYTES_MAX, OptionsError, check_name, require};
+use super::{Address, Key, MemberOptions, NAME_BYTES_MAX, OptionsError, check_name, require};
 
 /// The default limit for keys with etcd's flags, in bytes. etcd limits only the request.
 pub const KEY_BYTES_MAX: usize = kvorum_model::limits::KEY_BYTES_CEILING;
@@ -181,18 +181,20 @@ pub fn check_version(text: &str) -> Result<(), OptionsError> {
 }
 
 impl EtcdOptions {
-    /// The additional TCP listen addresses, each with the name of its option. Callers use them to find unencrypted
+    /// The additional TCP listen addresses, each with its setting. Callers use them to find unencrypted
     /// ports, so client addresses with TLS are left out.
-    pub fn addresses(&self) -> impl Iterator<Item = (&'static str, &Address)> {
+    pub fn addresses(&self) -> impl Iterator<Item = (Key, &Address)> {
         let clients = self.listeners.iter().filter_map(|listener| match &listener.at {
-            Endpoint::Tcp(address) if listener.serves == Serves::Metrics => Some(("listen-metrics", address)),
-            Endpoint::Tcp(address) => Some(("listen-client-urls", address)),
+            Endpoint::Tcp(address) if listener.serves == Serves::Metrics => {
+                Some((Key::ListenMetrics, address))
+            }
+            Endpoint::Tcp(address) => Some((Key::ListenClient, address)),
             Endpoint::Tls(_) | Endpoint::Unix(_) => None,
         });
         let peers = self
             .listen_peer_also
             .iter()
-            .map(|address| ("listen-peer-urls", address));
+            .map(|address| (Key::ListenPeer, address));
         clients.chain(peers)
     }
 

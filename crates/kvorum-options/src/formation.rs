@@ -8,7 +8,7 @@ use kvorum_model::limits::CLUSTER_SIZE_MAX;
 
 use super::backup::BackupMoment;
 use super::{
-    Address, InitialMember, MemberOptions, OptionsError, StartMode, check_name, refuse_first, require,
+    Address, InitialMember, Key, MemberOptions, OptionsError, StartMode, check_name, refuse_first, require,
 };
 
 /// The size of a cluster that is found through a domain, unless the options have another one.
@@ -180,14 +180,20 @@ impl FormationOptions {
             .advertise_peer
             .as_ref()
             .is_some_and(|own| own != address);
+        let name = |key| serve.spelling.name(key);
+        let [initial_cluster, unnamed_founders, advertise_peer] =
+            [Key::InitialCluster, Key::UnnamedFounders, Key::AdvertisePeer].map(name);
         let given = [
-            ("initial-cluster", !serve.start.initial_cluster.is_empty()),
-            ("unnamed-founders", !serve.start.unnamed_founders.is_empty()),
-            ("advertise-peer", is_elsewhere),
+            (initial_cluster.as_str(), !serve.start.initial_cluster.is_empty()),
+            (
+                unnamed_founders.as_str(),
+                !serve.start.unnamed_founders.is_empty(),
+            ),
+            (advertise_peer.as_str(), is_elsewhere),
         ];
         refuse_first(&given, CONFLICTS_WITH_DISCOVER)?;
         require(!serve.shares_peer_port(), || {
-            "with discover, listen-peer needs a port of its own".to_owned()
+            format!("with discover, {} needs a port of its own", name(Key::ListenPeer))
         })?;
         require(
             self.initial_snapshot.is_none() || self.initial_backup.is_empty(),
@@ -195,7 +201,13 @@ impl FormationOptions {
         )?;
         require(
             !self.has_initial_data() || serve.storage.store_dir.is_none(),
-            || "initial-snapshot and initial-backup are restored into data-dir; remove store-dir".to_owned(),
+            || {
+                format!(
+                    "initial-snapshot and initial-backup are restored into {}; remove {}",
+                    name(Key::DataDir),
+                    name(Key::StoreDir)
+                )
+            },
         )?;
         require(self.has_initial_data() || self.initial_revision_bump == 0, || {
             "initial-revision-bump needs initial-snapshot or initial-backup".to_owned()
@@ -212,8 +224,10 @@ impl FormationOptions {
         require(
             !file.is_some_and(|file| file.starts_with(absolute(&serve.data_dir))),
             || {
-                "founded-file would be lost with data-dir; put it elsewhere, on another disk if there is one"
-                    .to_owned()
+                format!(
+                    "founded-file would be lost with {}; put it elsewhere, on another disk if there is one",
+                    name(Key::DataDir)
+                )
             },
         )
     }

@@ -25,10 +25,10 @@ pub mod pace;
 mod plaintext;
 mod raft;
 mod serving;
+mod spelling;
 pub mod standby;
 mod start;
 mod storage;
-pub mod wording;
 
 pub use self::address::{Address, EVERY_INTERFACE};
 pub use self::audit::{AuditOptions, OnAuditFailure};
@@ -39,6 +39,7 @@ pub use self::network::NetworkOptions;
 pub use self::plaintext::PlaintextOptions;
 pub use self::raft::{ELECTION_TIMEOUT_MAX, ELECTION_TIMEOUT_MIN, HEARTBEATS_PER_ELECTION_MIN, RaftOptions};
 pub use self::serving::ServingOptions;
+pub use self::spelling::{Alias, Key, Spelling};
 pub use self::start::{INITIAL_MEMBERS_MAX, InitialMember, JoinTokenSource, StartMode, StartOptions};
 pub use self::storage::{Quota, StorageOptions};
 
@@ -203,6 +204,8 @@ pub struct MemberOptions {
     pub backup: BackupOptions,
     /// The running etcd or the other site that the cluster copies, if it is a standby.
     pub standby: StandbyOptions,
+    /// How messages name the settings.
+    pub spelling: Spelling,
 }
 
 impl Default for MemberOptions {
@@ -229,6 +232,7 @@ impl Default for MemberOptions {
             formation: FormationOptions::default(),
             backup: BackupOptions::default(),
             standby: StandbyOptions::default(),
+            spelling: Spelling::default(),
         }
     }
 }
@@ -247,7 +251,7 @@ impl MemberOptions {
     }
 
     fn validate_member(&self) -> Result<(), OptionsError> {
-        check_name("name", &self.name)?;
+        check_name(&self.spelling.name(Key::Name), &self.name)?;
         self.validate_token()?;
         self.etcd.validate()?;
         self.validate_cluster()?;
@@ -256,7 +260,7 @@ impl MemberOptions {
             self.peer_tls.validate().map_err(OptionsError)?;
         }
         self.validate_listeners()?;
-        self.raft.validate()?;
+        self.raft.validate(&self.spelling)?;
         require(!self.auth.token_ttl.is_zero(), || {
             "auth-token-ttl must be greater than 0, for example 5m".to_owned()
         })?;
@@ -274,7 +278,7 @@ impl MemberOptions {
                 format!("cors: `{origin}` is not an origin; write http://host:port, or * for all")
             })?;
         }
-        self.limits.validate()?;
+        self.limits.validate(&self.spelling)?;
         require(self.audit.files_max > 0, || {
             "audit-files-max must be greater than 0".to_owned()
         })?;

@@ -2,7 +2,7 @@
 
 use kvorum_model::limits::{KEY_BYTES_CEILING, KEY_BYTES_MAX, REQUEST_BYTES_MAX};
 
-use crate::{MIB, OptionsError, require};
+use crate::{Key, MIB, OptionsError, Spelling, require};
 
 /// Bytes by which a gRPC message may exceed the largest request. Larger messages are refused before they are read
 /// (etcd's `grpcOverheadBytes`).
@@ -55,9 +55,10 @@ impl LimitOptions {
         self.write_bytes_max.max(largest.saturating_mul(2))
     }
 
-    pub(crate) fn validate(&self) -> Result<(), OptionsError> {
+    pub(crate) fn validate(&self, spelling: &Spelling) -> Result<(), OptionsError> {
+        let request_bytes_max = spelling.name(Key::RequestBytesMax);
         let positive = [
-            ("request-bytes-max", self.request_bytes_max),
+            (request_bytes_max.as_str(), self.request_bytes_max),
             ("key-bytes-max", self.key_bytes_max),
             ("requests-max", self.requests_max),
             ("write-bytes-max", self.write_bytes_max),

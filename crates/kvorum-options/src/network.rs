@@ -1,6 +1,6 @@
 //! Where a member listens, and where others reach it.
 
-use crate::{Address, MemberOptions, OptionsError, require};
+use crate::{Address, Key, MemberOptions, OptionsError, require};
 
 /// The addresses of a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -84,29 +84,35 @@ impl MemberOptions {
     }
 
     pub(crate) fn validate_listeners(&self) -> Result<(), OptionsError> {
+        let [listen_client, listen_peer, advertise_peer] =
+            [Key::ListenClient, Key::ListenPeer, Key::AdvertisePeer].map(|key| self.spelling.name(key));
         let is_nowhere = self.network.listen_client.is_empty() && self.etcd.listeners.is_empty();
-        require(!is_nowhere, || "listen-client is empty; write host:port".into())?;
+        require(!is_nowhere, || {
+            format!("{listen_client} is empty; write host:port")
+        })?;
         self.validate_plaintext()?;
         for (i, address) in self.network.listen_client.iter().enumerate() {
             for earlier in &self.network.listen_client[..i] {
                 require(!address.collides(earlier), || {
                     format!(
-                        "listen-client names {earlier} and {address}, which use the same port; remove one"
+                        "{listen_client} names {earlier} and {address}, which use the same port; remove one"
                     )
                 })?;
             }
             let peer = &self.network.listen_peer;
             require(address == peer || !address.collides(peer), || {
                 format!(
-                    "listen-client {address} and listen-peer {peer} use the same port; write the same address in both \
-                     options, or choose different ports"
+                    "{} {address} and {listen_peer} {peer} use the same port; write the same address in both \
+                     options, or choose different ports",
+                    self.spelling.about(address).name(Key::ListenClient)
                 )
             })?;
         }
         let is_any_secured = self.tls.is_on() || self.peer_tls.is_on();
         require(!(is_any_secured && self.shares_peer_port()), || {
-            "with TLS, listen-peer needs a port of its own: client and peer ports use different certificates"
-                .into()
+            format!(
+                "with TLS, {listen_peer} needs a port of its own: client and peer ports use different certificates"
+            )
         })?;
         let is_proved = !self.peer_tls.is_on() || self.peer_tls.auto || self.etcd.identity.is_some();
         require(is_proved || !self.peer_tls.is_open_to_all(), || {
@@ -125,18 +131,23 @@ impl MemberOptions {
             },
         )?;
         require(!(self.start.serve_when_voter && self.shares_peer_port()), || {
-            "with serve-when-voter, listen-peer needs a port of its own: other members must reach this member before \
+            format!(
+                "with serve-when-voter, {listen_peer} needs a port of its own: other members must reach this member before \
              it serves clients"
-                .into()
+            )
         })?;
         let peer = self.peer_address();
         require(
             !self.start.mode.joins_through() || !(peer.is_unspecified() || peer.port == 0),
-            || format!("the cluster cannot reach {peer}; set advertise-peer to an address that it can reach"),
+            || {
+                format!(
+                    "the cluster cannot reach {peer}; set {advertise_peer} to an address that it can reach"
+                )
+            },
         )?;
         require(
             self.is_alone() || !(peer.is_unspecified() || peer.port == 0),
-            || format!("peers cannot reach {peer}; set advertise-peer to an address that they can reach"),
+            || format!("peers cannot reach {peer}; set {advertise_peer} to an address that they can reach"),
         )?;
         for url in &self.network.advertise_client {
             let address = url

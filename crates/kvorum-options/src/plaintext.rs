@@ -3,7 +3,7 @@
 //! A port with a certificate accepts them only with `migrate-to-tls`. A port without one needs a permission if other
 //! machines can reach it.
 
-use crate::{Address, MemberOptions, OptionsError, require};
+use crate::{Address, Key, MemberOptions, OptionsError, require};
 
 /// The permissions for connections without TLS. By default, other machines need TLS.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -36,10 +36,16 @@ impl MemberOptions {
             self.plaintext.migrate_to_tls || (self.plaintext.allow_peers && !self.peer_tls.is_on());
         let is_ambiguous = self.plaintext.allow && self.has_certificate() && !is_explained;
         require(!is_ambiguous, || {
-            self.worded(
+            let [clients, peers, migrate] = [
+                Key::AllowPlaintextClients,
+                Key::AllowPlaintextPeers,
+                Key::MigrateToTls,
+            ]
+            .map(|key| self.spelling.flag(key));
+            format!(
                 "allow-plaintext is set, but a port has a certificate; remove it, and permit a port without a certificate \
-                 with --allow-plaintext-clients or --allow-plaintext-peers; only during a migration to TLS, set \
-                 --migrate-to-tls, with which all ports also accept connections without a certificate",
+                 with {clients} or {peers}; only during a migration to TLS, set {migrate}, with which all ports also \
+                 accept connections without a certificate"
             )
         })?;
 
@@ -51,20 +57,20 @@ impl MemberOptions {
             .network
             .listen_client
             .iter()
-            .map(|address| ("listen-client", address));
+            .map(|address| (Key::ListenClient, address));
         let optional = self.network.listen_client_optional.iter();
         let mut listeners = clients
             .chain(self.etcd.addresses())
-            .chain(optional.map(|address| ("listen-client-optional", address)))
-            .chain([("listen-peer", &self.network.listen_peer)]);
-        listeners.try_for_each(|(option, address)| self.validate_exposure(option, address))
+            .chain(optional.map(|address| (Key::ListenClientOptional, address)))
+            .chain([(Key::ListenPeer, &self.network.listen_peer)]);
+        listeners.try_for_each(|(key, address)| self.validate_exposure(key, address))
     }
 
-    fn validate_exposure(&self, option: &str, address: &Address) -> Result<(), OptionsError> {
-        let (is_settled, certificate, permission) = match option {
+    fn validate_exposure(&self, key: Key, address: &Address) -> Result<(), OptionsError> {
+        let (is_settled, certificate, permission) = match key {
             // Metrics contain no keys or values.
-            "listen-metrics" => return Ok(()),
-            "listen-peer" => (
+            Key::ListenMetrics => return Ok(()),
+            Key::ListenPeer => (
                 self.peer_tls.is_on() || self.plaintext.allow_peers,
                 "peer-cert-file",
                 "allow-plaintext-peers",
@@ -80,6 +86,7 @@ impl MemberOptions {
             false => "allow-plaintext",
         };
         require(is_settled || address.is_loopback(), || {
+            let option = self.spelling.about(address).name(key);
             format!(
                 "{option} {address} can be reached from other machines without encryption; set {certificate}, or \
                  listen on 127.0.0.1, or set {permission} if the network is trusted"

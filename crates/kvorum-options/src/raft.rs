@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::{OptionsError, require};
+use crate::{Key, OptionsError, Spelling, require};
 
 /// Lower limit of the option `election-timeout`. With a shorter timeout, scheduling delays alone would cause elections.
 pub const ELECTION_TIMEOUT_MIN: Duration = Duration::from_millis(50);
@@ -48,27 +48,25 @@ impl Default for RaftOptions {
 }
 
 impl RaftOptions {
-    pub(crate) fn validate(&self) -> Result<(), OptionsError> {
-        require(self.append_entries_max > 0, || {
-            "append-entries-max must be greater than 0".to_owned()
-        })?;
-        let election = self.election_timeout;
+    pub(crate) fn validate(&self, spelling: &Spelling) -> Result<(), OptionsError> {
+        let (election, heartbeat) = (self.election_timeout, self.heartbeat_interval);
+        let election_timeout = spelling.name(Key::ElectionTimeout);
         require(
             (ELECTION_TIMEOUT_MIN..=ELECTION_TIMEOUT_MAX).contains(&election),
             || {
                 format!(
-                    "election-timeout must lie between {ELECTION_TIMEOUT_MIN:?} and {ELECTION_TIMEOUT_MAX:?}; \
+                    "{election_timeout} must lie between {ELECTION_TIMEOUT_MIN:?} and {ELECTION_TIMEOUT_MAX:?}; \
                  it is {election:?}"
                 )
             },
         )?;
-        let heartbeat = self.heartbeat_interval;
         require(
             !heartbeat.is_zero() && heartbeat * HEARTBEATS_PER_ELECTION_MIN <= election,
             || {
                 format!(
-                    "heartbeat-interval must be greater than 0 and at most a fifth of election-timeout \
-                 (so at most {:?}); it is {heartbeat:?}",
+                    "{} must be greater than 0 and at most a fifth of {election_timeout} (so at most {:?}); \
+                 it is {heartbeat:?}",
+                    spelling.name(Key::HeartbeatInterval),
                     election / HEARTBEATS_PER_ELECTION_MIN
                 )
             },
@@ -76,9 +74,13 @@ impl RaftOptions {
         let check_quorum = self.check_quorum;
         require(check_quorum.is_zero() || check_quorum >= 2 * heartbeat, || {
             format!(
-                "check-quorum must be at least two heartbeat-intervals ({:?}); it is {check_quorum:?}",
+                "{} must be at least two heartbeat-intervals ({:?}); it is {check_quorum:?}",
+                spelling.name(Key::CheckQuorum),
                 2 * heartbeat
             )
+        })?;
+        require(self.append_entries_max > 0, || {
+            format!("{} must be greater than 0", spelling.name(Key::AppendEntriesMax))
         })
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::formation::Discover;
 use crate::join_token::JoinToken;
-use crate::{Address, MemberOptions, OptionsError, check_name, require};
+use crate::{Address, Key, MemberOptions, OptionsError, check_name, require};
 
 /// Maximum number of initial members of a cluster.
 pub const INITIAL_MEMBERS_MAX: usize = 31;
@@ -163,9 +163,10 @@ impl MemberOptions {
             })?;
         }
         let cluster = &self.start.initial_cluster;
+        let initial_cluster = self.spelling.name(Key::InitialCluster);
         require(cluster.len() <= INITIAL_MEMBERS_MAX, || {
             format!(
-                "initial-cluster names {} members; the limit is {INITIAL_MEMBERS_MAX}",
+                "{initial_cluster} names {} members; the limit is {INITIAL_MEMBERS_MAX}",
                 cluster.len()
             )
         })?;
@@ -173,13 +174,13 @@ impl MemberOptions {
             for other in &cluster[..i] {
                 require(other.name != initial_member.name, || {
                     format!(
-                        "initial-cluster names `{}` twice; give each member its own name",
+                        "{initial_cluster} names `{}` twice; give each member its own name",
                         initial_member.name
                     )
                 })?;
                 require(other.address != initial_member.address, || {
                     format!(
-                        "initial-cluster has the address {} for two members; give each member its own address",
+                        "{initial_cluster} has the address {} for two members; give each member its own address",
                         initial_member.address
                     )
                 })?;
@@ -189,7 +190,7 @@ impl MemberOptions {
                     || initial_member.address.port != 0 && !initial_member.address.is_unspecified(),
                 || {
                     format!(
-                        "initial-cluster: peers cannot reach {}; write an address that they can reach",
+                        "{initial_cluster}: peers cannot reach {}; write an address that they can reach",
                         initial_member.address
                     )
                 },
@@ -198,16 +199,17 @@ impl MemberOptions {
         require(
             cluster.is_empty() || cluster.iter().any(|f| f.name == self.name),
             || {
+                let name = self.spelling.name(Key::Name);
                 let names: Vec<&str> = cluster.iter().map(|f| f.name.as_str()).collect();
                 format!(
-                    "name `{}` is not in initial-cluster ({}); set name to one of these",
+                    "{name} `{}` is not in {initial_cluster} ({}); set {name} to one of these",
                     self.name,
                     names.join(", ")
                 )
             },
         )?;
         require(self.start.mode != StartMode::Join || cluster.len() > 1, || {
-            "join needs initial-cluster to list this member and at least one other".into()
+            format!("join needs {initial_cluster} to list this member and at least one other")
         })
     }
 

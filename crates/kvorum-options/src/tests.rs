@@ -180,6 +180,23 @@ fn contradictions_are_named() {
 }
 
 #[test]
+fn a_check_names_the_setting_as_the_user_gave_it() {
+    let alias = Alias {
+        key: Key::Name,
+        address: None,
+        word: "--id".to_owned(),
+    };
+    check(
+        |o| (o.name, o.spelling) = ("a,name".into(), Spelling::Replaced(vec![alias])),
+        "--id `a,name` must have",
+    );
+    check(
+        |o| (o.limits.request_bytes_max, o.spelling) = (0, Spelling::Etcd),
+        "max-request-bytes must be greater than 0",
+    );
+}
+
+#[test]
 fn members_with_certificates_have_a_port_and_an_authority_of_their_own() {
     let certify = |o: &mut MemberOptions| {
         o.peer_tls.cert_file = Some("n1.crt".into());

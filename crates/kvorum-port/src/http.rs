@@ -32,6 +32,7 @@ use tokio::task::JoinSet;
 use self::conversation::{answer_probe, serve_connection};
 use self::gate::{Gate, WorkerHandle};
 use self::service::AnyService;
+use crate::bind_error::BindError;
 use crate::connections::{Connections, Dismissal, Slot};
 use crate::descriptors::Share;
 use crate::handshakes::Handshakes;
@@ -137,26 +138,11 @@ pub enum Phase {
 /// Opens a listening socket.
 ///
 /// # Errors
-/// The host name cannot be resolved, or the address cannot be bound. The one-line message names the address and
-/// `option`, the flag that set it.
-pub fn listen(option: &str, address: &Address) -> Result<StdListener, String> {
-    let fail = |error: io::Error| match error.kind() {
-        io::ErrorKind::AddrInUse => format!(
-            "{option} {address} is in use by another process; stop it, or choose another port with --{option}"
-        ),
-        io::ErrorKind::AddrNotAvailable => {
-            format!("{option} {address} is not an address of this machine; choose another with --{option}")
-        }
-        io::ErrorKind::PermissionDenied => {
-            format!(
-                "{option} {address} cannot be opened: permission denied; choose a port above 1023 with --{option}"
-            )
-        }
-        _ => format!("{option} {address} cannot be opened: {error}"),
-    };
-    let addresses = sockets::resolve(address).map_err(|error| {
-        format!("{option} {address}: the host name cannot be resolved ({error}); write an IP address")
-    })?;
+/// The host name cannot be resolved, or the address cannot be bound.
+pub fn listen(address: &Address) -> Result<StdListener, BindError> {
+    let addresses =
+        sockets::resolve(address).map_err(|error| BindError::Unresolved(address.clone(), error))?;
+    let fail = |error| BindError::Tcp(address.clone(), error);
     let listener = sockets::bind(&addresses).map_err(fail)?;
     listener.set_nonblocking(true).map_err(fail)?;
     Ok(listener)

@@ -5,6 +5,7 @@
 #![allow(clippy::disallowed_methods)]
 
 mod authority;
+mod bind_error;
 mod connections;
 mod descriptors;
 mod handshakes;
@@ -21,6 +22,7 @@ use ::http::header::CONTENT_TYPE;
 use ::http::{HeaderValue, Response};
 use tonic::body::Body;
 
+pub use self::bind_error::BindError;
 pub use self::connections::{Dismissal, Http1Connection};
 pub use self::descriptors::Share;
 pub use self::holding::Holding;

@@ -19,6 +19,7 @@ use rustix::net::{self, AddressFamily, SocketType, sockopt};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 
+use crate::bind_error::BindError;
 use crate::connections::Activity;
 use crate::handshakes::Handshakes;
 use crate::secure::{Handshake, Negotiated, SecureStream, Secured};
@@ -138,16 +139,9 @@ impl Socket {
     /// Opens a Unix socket. As in etcd, an existing file at this path is replaced, even if another program created it.
     ///
     /// # Errors
-    /// Fails if `path` is a directory, the existing file cannot be removed, or the socket cannot be opened. The
-    /// one-line message names `option` and `path`, and suggests a fix.
-    pub fn open_unix(option: &str, path: &Path) -> Result<Socket, String> {
-        let fail = |error: io::Error| {
-            let path = path.display();
-            format!(
-                "{option} unix://{path} cannot be opened: {error}; choose a path shorter than 100 bytes, in a \
-                 directory that this user can write to"
-            )
-        };
+    /// Fails if `path` is a directory, the existing file cannot be removed, or the socket cannot be opened.
+    pub fn open_unix(path: &Path) -> Result<Socket, BindError> {
+        let fail = |error| BindError::Unix(path.to_owned(), error);
         match std::fs::symlink_metadata(path) {
             Ok(found) if found.is_dir() => return Err(fail(io::Error::other("it is a directory"))),
             Ok(_) => std::fs::remove_file(path).map_err(fail)?,
@@ -419,22 +413,23 @@ mod tests {
         std::fs::create_dir_all(&dir).unwrap();
         let path = dir.join("a.sock");
         std::fs::write(&path, "left behind").unwrap();
-        let socket = Socket::open_unix("listen-client-urls", &path).unwrap();
+        let socket = Socket::open_unix(&path).unwrap();
         assert_eq!(socket.address().unwrap(), None);
         StdUnixStream::connect(&path).unwrap();
         drop(socket);
         assert!(!path.exists());
-        let refused = Socket::open_unix("listen-client-urls", &dir).unwrap_err();
+        let refusal = |path: &Path| {
+            Socket::open_unix(path)
+                .unwrap_err()
+                .explain("listen-client-urls", "--listen-client-urls")
+        };
+        let refused = refusal(&dir);
         assert!(
             refused.contains("it is a directory") && refused.contains("listen-client-urls unix://"),
             "{refused}"
         );
         let long = dir.join("x".repeat(120));
-        assert!(
-            Socket::open_unix("o", &long)
-                .unwrap_err()
-                .contains("shorter than 100 bytes")
-        );
+        assert!(refusal(&long).contains("shorter than 100 bytes"));
         std::fs::remove_dir_all(&dir).unwrap();
     }
 }

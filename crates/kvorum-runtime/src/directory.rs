@@ -46,7 +46,7 @@ use std::path::{Path, PathBuf};
 
 use kvorum_mvcc::{LsmStore, StoreError};
 use kvorum_node::recovery::founding_write;
-use kvorum_options::MemberOptions;
+use kvorum_options::{Key, MemberOptions, Spelling};
 use kvorum_wal::disk::RealDisk;
 use kvorum_wal::{Recovered, Wal, WalError};
 
@@ -96,6 +96,7 @@ pub(crate) struct Directory {
     replacement: String,
     /// How this member returns to its cluster after any other loss of data.
     way_back: String,
+    spelling: Spelling,
     pub(crate) claim: Claim,
 }
 
@@ -131,6 +132,7 @@ impl Directory {
             places: Places::of(options),
             replacement: way_back(options, Loss::DamagedLog),
             way_back: way_back(options, Loss::Data),
+            spelling: options.spelling.clone(),
             identity,
             begins: false,
             is_log_damaged: false,
@@ -174,13 +176,17 @@ impl Directory {
             ),
             _ => String::new(),
         };
-        let or_store = if part == "log" {
-            format!(", or run {}", restore_store_only(&self.places.data))
+        let (setting, or_store) = if part == "log" {
+            (
+                Key::LogDir,
+                format!(", or run {}", restore_store_only(&self.places.data)),
+            )
         } else {
-            String::new()
+            (Key::StoreDir, String::new())
         };
+        let flag = self.spelling.flag(setting);
         self.unusable(format!(
-            "its {part} is gone from {}; mount its disk, or correct --{part}-dir; {after_restore}otherwise this member lost \
+            "its {part} is gone from {}; mount its disk, or correct {flag}; {after_restore}otherwise this member lost \
              its data: {}; if no other member has the data, restore a backup{or_store}",
             dir.display(),
             self.way_back
@@ -194,18 +200,19 @@ impl Directory {
         if !usual.join("CURRENT").exists() || usual.canonicalize().ok() == configured.canonicalize().ok() {
             return Ok(());
         }
+        let flag = self.spelling.flag(Key::StoreDir);
         // The first start with a restored store moves the base of the log to that store.
         let is_unused = self.identity.is_restored() && recovered.base.index == 0;
         if is_unused || LsmStore::exists(&configured) == Ok(false) {
             return Err(self.unusable(format!(
-                "its store is in {}, but --store-dir is {}; start without --store-dir, or move the store there, after moving \
+                "its store is in {}, but {flag} is {}; start without {flag}, or move the store there, after moving \
                  any other store out of the way",
                 usual.display(),
                 configured.display()
             )));
         }
         tracing::warn!(
-            "the store in {} is not used, because --store-dir is {}",
+            "the store in {} is not used, because {flag} is {}",
             usual.display(),
             configured.display()
         );
@@ -219,8 +226,9 @@ impl Directory {
             return Ok(());
         }
         Err(self.unusable(format!(
-            "the store in {} belongs to another cluster than the log; mount the right disk, or correct --store-dir",
-            self.store_dir().display()
+            "the store in {} belongs to another cluster than the log; mount the right disk, or correct {}",
+            self.store_dir().display(),
+            self.spelling.flag(Key::StoreDir)
         )))
     }
 
@@ -283,7 +291,10 @@ impl Directory {
         let made = moves::create_dir(&dir).and_then(|()| restrict(&dir));
         made.map_err(|error| StartError::Directory {
             dir: dir.clone(),
-            why: format!("{error}; make this user its owner, or choose another --store-dir"),
+            why: format!(
+                "{error}; make this user its owner, or choose another {}",
+                self.spelling.flag(Key::StoreDir)
+            ),
         })?;
         self.anchor(&dir)?;
         if LsmStore::exists(&dir) != Ok(false) {
@@ -359,7 +370,7 @@ pub(crate) fn refuse_any_content(options: &MemberOptions) -> Result<(), StartErr
         .chain(&options.storage.log_dir)
         .chain(&options.storage.store_dir);
     used.try_for_each(|dir| refuse_strange_content(options, dir))
-        .map_err(|why| refusal(&places, why))?;
+        .map_err(|why| refusal(options, why))?;
 
     // Data that is set aside explains the fence, and keeps a member that may wait from bootstrapping.
     let is_explained = options.may_wait() && !aside::list(&places.data).is_empty();
@@ -373,7 +384,8 @@ pub(crate) fn refuse_any_content(options: &MemberOptions) -> Result<(), StartErr
 }
 
 /// A database beside nothing but a fence is the empty one that a mistaken start of etcd has left. No migration could take it over.
-fn refusal(places: &Places, why: Misplaced) -> StartError {
+fn refusal(options: &MemberOptions, why: Misplaced) -> StartError {
+    let places = Places::of(options);
     let is_marker =
         fence::is_only_fence(&places.default_etcd_wal()) && !kvorum_etcd::has_log(&places.etcd_wal());
     match why {
@@ -381,7 +393,7 @@ fn refusal(places: &Places, why: Misplaced) -> StartError {
             dir: places.data.clone(),
             why: member_folder::marker_advice(&places.data),
         },
-        why => why.at_start(&places.data),
+        why => why.at_start(options),
     }
 }
 
@@ -396,24 +408,23 @@ pub(crate) fn prepare(options: &MemberOptions) -> Result<Claim, StartError> {
     // Reject a directory with another program's files before changing its mode or creating the lock file.
     let is_known = places.entry(LOCK).exists() || places.has_identity();
     if !is_known && places.layout == Layout::Top && std::fs::read_dir(&path).is_ok() {
-        refuse_strange_content(options, &path).map_err(|why| refusal(&places, why))?;
+        refuse_strange_content(options, &path).map_err(|why| refusal(options, why))?;
     }
+    let flag = options.spelling.flag(Key::DataDir);
     moves::create_dir(&path).map_err(|error| match error.kind() {
-        std::io::ErrorKind::PermissionDenied => directory_error(
-            "this user may not create it; choose another --data-dir, or change the owner of its \
-                         parent"
-                .into(),
-        ),
+        std::io::ErrorKind::PermissionDenied => directory_error(format!(
+            "this user may not create it; choose another {flag}, or change the owner of its parent"
+        )),
         std::io::ErrorKind::AlreadyExists | std::io::ErrorKind::NotADirectory => {
-            directory_error("it is a file; choose another --data-dir".into())
+            directory_error(format!("it is a file; choose another {flag}"))
         }
-        _ => directory_error(format!("cannot create it: {error}; choose another --data-dir")),
+        _ => directory_error(format!("cannot create it: {error}; choose another {flag}")),
     })?;
     // The log and the store have their own restrictions.
     if !placement::is_used_by_others(options) {
         restrict(&path).map_err(|error| {
             directory_error(format!(
-                "{error}; make this user its owner, or choose another --data-dir"
+                "{error}; make this user its owner, or choose another {flag}"
             ))
         })?;
     }
@@ -522,15 +533,17 @@ fn recognise(mut identity: Identity, options: &MemberOptions) -> Result<Identity
         identity.name = options.name.clone();
         return Ok(identity);
     }
+    let [name, cluster_token, data_dir] =
+        [Key::Name, Key::ClusterToken, Key::DataDir].map(|key| options.spelling.flag(key));
     if identity.name != options.name {
         return Err(format!(
-            "it belongs to member `{}`, not `{}`; check --name and --data-dir",
+            "it belongs to member `{}`, not `{}`; check {name} and {data_dir}",
             identity.name, options.name
         ));
     }
     if identity.token != options.cluster_token {
         return Err(format!(
-            "it belongs to the cluster with token `{}`, not `{}`; check --cluster-token and --data-dir",
+            "it belongs to the cluster with token `{}`, not `{}`; check {cluster_token} and {data_dir}",
             identity.token, options.cluster_token
         ));
     }

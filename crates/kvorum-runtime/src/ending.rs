@@ -1,16 +1,17 @@
 //! The reasons why a member fails to start or stops.
 
+use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use kvorum_options::MemberOptions;
+use kvorum_options::{Key, MemberOptions, Spelling};
+use kvorum_port::BindError;
 use tokio::sync::watch;
 
 /// The reason why a member failed to start. Each message is one line.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug)]
 pub enum StartError {
     /// The directory cannot be used.
-    #[error("data directory {dir}: {why}", dir = .dir.display())]
     Directory {
         /// The directory.
         dir: PathBuf,
@@ -18,7 +19,6 @@ pub enum StartError {
         why: String,
     },
     /// Another process uses the directory.
-    #[error("data directory {dir} is in use by process {pid}: stop it, or use another --data-dir", dir = .dir.display())]
     InUse {
         /// The directory.
         dir: PathBuf,
@@ -26,10 +26,6 @@ pub enum StartError {
         pid: u32,
     },
     /// The disk is full.
-    #[error(
-        "not enough space in {dir}: this member needs {} MiB free to start; free up space, or choose another \
-         --data-dir, then start it again", .bytes.div_ceil(1 << 20), dir = .dir.display()
-    )]
     NoSpace {
         /// The directory.
         dir: PathBuf,
@@ -37,13 +33,8 @@ pub enum StartError {
         bytes: u64,
     },
     /// The peers refuse this member, or none of them answers.
-    #[error("cannot join the cluster: {0}")]
     Refused(String),
     /// No member accepted the join request in time.
-    #[error(
-        "could not join through {through} within {seconds} s: {last}; check that --join-through \
-         (SERVICE_RAFT_JOIN_ADDR) names a running member, and that the cluster has a quorum"
-    )]
     NotJoined {
         /// The last address that the request was sent to.
         through: String,
@@ -53,42 +44,113 @@ pub enum StartError {
         last: String,
     },
     /// The member was asked to stop before it started.
-    #[error("stopped before it joined the cluster")]
     Stopped,
     /// Any other reason.
-    #[error("{0}")]
     Other(String),
 }
 
 impl StartError {
+    /// The message, with the settings in this spelling.
+    pub fn spelled(&self, spelling: &Spelling) -> String {
+        match self {
+            StartError::Directory { dir, why } => format!("data directory {}: {why}", dir.display()),
+            StartError::InUse { dir, pid } => format!(
+                "data directory {} is in use by process {pid}: stop it, or use another {}",
+                dir.display(),
+                spelling.flag(Key::DataDir)
+            ),
+            StartError::NoSpace { dir, bytes } => format!(
+                "not enough space in {}: this member needs {} MiB free to start; free up space, or choose another {}, \
+                 then start it again",
+                dir.display(),
+                bytes.div_ceil(1 << 20),
+                spelling.flag(Key::DataDir)
+            ),
+            StartError::Refused(why) => format!("cannot join the cluster: {why}"),
+            StartError::NotJoined {
+                through,
+                seconds,
+                last,
+            } => format!(
+                "could not join through {through} within {seconds} s: {last}; check that {} names a running member, \
+                 and that the cluster has a quorum",
+                spelling.flag(Key::JoinThrough)
+            ),
+            StartError::Stopped => "stopped before it joined the cluster".to_owned(),
+            StartError::Other(why) => why.clone(),
+        }
+    }
+
     pub(crate) fn directory(options: &MemberOptions, why: String) -> Self {
         let dir = options.data_dir.clone();
         StartError::Directory { dir, why }
     }
 
-    pub(crate) fn other(error: impl std::fmt::Display) -> Self {
+    pub(crate) fn other(error: impl fmt::Display) -> Self {
         StartError::Other(error.to_string())
     }
 }
 
+impl fmt::Display for StartError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.spelled(&Spelling::Kvorum))
+    }
+}
+
+impl std::error::Error for StartError {}
+
 /// Why a member did not start, or ended.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug)]
 pub enum ServeError {
     /// The member did not start.
-    #[error(transparent)]
-    Start(#[from] StartError),
-    /// A port cannot be opened.
-    #[error("{0}")]
+    Start(StartError),
+    /// An address cannot be bound.
+    Bind {
+        /// The setting that has the address.
+        setting: Key,
+        /// The address and the cause.
+        error: BindError,
+    },
+    /// A port cannot serve, for lack of its certificates or its threads.
     Listen(String),
     /// The member was removed from the cluster.
-    #[error(
-        "this member was removed from the cluster; keep its data directory until `kvorum status` shows that the cluster has the data"
-    )]
     Removed,
     /// The member stopped itself, because it could not guarantee correct behaviour any longer.
-    #[error("this member stopped: {0}")]
     Fatal(String),
 }
+
+impl ServeError {
+    /// The message, with the settings in this spelling.
+    pub fn spelled(&self, spelling: &Spelling) -> String {
+        match self {
+            ServeError::Start(error) => error.spelled(spelling),
+            ServeError::Bind { setting, error } => {
+                let of_address = error.address().map(|address| spelling.about(address));
+                let spelling = of_address.as_ref().unwrap_or(spelling);
+                error.explain(&spelling.name(*setting), &spelling.flag(*setting))
+            }
+            ServeError::Listen(why) => why.clone(),
+            ServeError::Removed => "this member was removed from the cluster; keep its data directory until \
+                                    `kvorum status` shows that the cluster has the data"
+                .to_owned(),
+            ServeError::Fatal(why) => format!("this member stopped: {why}"),
+        }
+    }
+}
+
+impl From<StartError> for ServeError {
+    fn from(error: StartError) -> Self {
+        ServeError::Start(error)
+    }
+}
+
+impl fmt::Display for ServeError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.spelled(&Spelling::Kvorum))
+    }
+}
+
+impl std::error::Error for ServeError {}
 
 /// Why a running member ended.
 #[derive(Clone, Debug, PartialEq, Eq)]

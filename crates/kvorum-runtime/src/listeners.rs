@@ -7,10 +7,11 @@
 mod certificates;
 pub(crate) mod expiry;
 
+use std::net::TcpListener;
 use std::sync::Arc;
 
 use kvorum_options::etcd::{Endpoint, Listener, Serves};
-use kvorum_options::{Address, MemberOptions};
+use kvorum_options::{Address, Key, MemberOptions};
 use kvorum_port::sockets::Socket;
 use kvorum_tls::{PeerTls, ServerTls};
 
@@ -38,9 +39,9 @@ pub(crate) struct ClientListener {
     pub(crate) is_shared: bool,
 }
 
-/// The name of a flag in the command that has started this member.
-fn flag(options: &MemberOptions, own: &'static str, of_etcd: &'static str) -> &'static str {
-    options.etcd.identity.as_ref().map_or(own, |_| of_etcd)
+/// Binds an address that is from `setting`.
+fn listen(setting: Key, address: &Address) -> Result<TcpListener, ServeError> {
+    http::listen(address).map_err(|error| ServeError::Bind { setting, error })
 }
 
 impl Listeners {
@@ -57,8 +58,7 @@ impl Listeners {
         let own = (!options.shares_peer_port()).then_some(&options.network.listen_peer);
         let peers = own.into_iter().chain(&options.etcd.listen_peer_also);
         let peers = peers.map(|address| {
-            let listener = http::listen(flag(options, "listen-peer", "listen-peer-urls"), address)
-                .map_err(ServeError::Listen)?;
+            let listener = listen(Key::ListenPeer, address)?;
             Ok(Socket::on(listener, tls.as_ref()))
         });
         Ok(Listeners {
@@ -90,14 +90,14 @@ impl Listeners {
                 "ports with a certificate accept unencrypted connections, too, because of migrate-to-tls; remove it after the migration"
             );
         } else {
-            let also = |option| {
+            let also = |setting| {
                 let mut addresses = options.etcd.addresses();
-                addresses.any(|(named, address)| named == option && is_open(address))
+                addresses.any(|(named, address)| named == setting && is_open(address))
             };
             let clients = options.network.listen_client.iter().any(is_open) && !options.tls.is_on();
-            let clients = clients || also("listen-client-urls");
-            let peers = (is_open(&options.network.listen_peer) || also("listen-peer-urls"))
-                && !options.peer_tls.is_on();
+            let clients = clients || also(Key::ListenClient);
+            let peers =
+                (is_open(&options.network.listen_peer) || also(Key::ListenPeer)) && !options.peer_tls.is_on();
             let what = match (clients, peers) {
                 (true, true) => "clients and members",
                 (true, false) => "clients",
@@ -166,8 +166,7 @@ impl Listeners {
         };
         let mut clients = Vec::new();
         for address in &options.network.listen_client {
-            let listener = http::listen(flag(options, "listen-client", "listen-client-urls"), address)
-                .map_err(ServeError::Listen)?;
+            let listener = listen(Key::ListenClient, address)?;
             clients.push(ClientListener {
                 socket: Socket::on(listener, tls_at(address, Serves::All)?.as_ref()),
                 serves: Serves::All,
@@ -175,22 +174,24 @@ impl Listeners {
             });
         }
         for listener in &options.etcd.listeners {
-            let option = match listener.serves {
-                Serves::All | Serves::Grpc => "listen-client-urls",
-                Serves::Http => "listen-client-http-urls",
-                Serves::Metrics => flag(options, "listen-metrics", "listen-metrics-urls"),
+            let setting = match listener.serves {
+                Serves::All | Serves::Grpc => Key::ListenClient,
+                Serves::Http => Key::ListenClientHttp,
+                Serves::Metrics => Key::ListenMetrics,
             };
             let socket = match &listener.at {
                 Endpoint::Tcp(address) if has_both_schemes(options, address, listener.serves) => continue,
-                Endpoint::Tcp(address) => http::listen(option, address).map(Socket::from),
+                Endpoint::Tcp(address) => listen(setting, address).map(Socket::from),
                 Endpoint::Tls(address) => {
                     let tls = tls_at(address, listener.serves)?;
-                    http::listen(option, address).map(|socket| Socket::on(socket, tls.as_ref()))
+                    listen(setting, address).map(|socket| Socket::on(socket, tls.as_ref()))
                 }
-                Endpoint::Unix(path) => Socket::open_unix(option, path),
+                Endpoint::Unix(path) => {
+                    Socket::open_unix(path).map_err(|error| ServeError::Bind { setting, error })
+                }
             };
             clients.push(ClientListener {
-                socket: socket.map_err(ServeError::Listen)?,
+                socket: socket?,
                 serves: listener.serves,
                 is_shared: false,
             });
@@ -205,13 +206,15 @@ impl Listeners {
                 tracing::info!("not listening on {address}: this member already serves that port");
                 continue;
             }
-            match http::listen("listen-client-optional", address) {
+            match listen(Key::ListenClientOptional, address) {
                 Ok(socket) => clients.push(ClientListener {
                     socket: Socket::on(socket, tls.as_ref()),
                     serves: Serves::All,
                     is_shared: false,
                 }),
-                Err(why) => tracing::warn!("not listening on {address}: {why}"),
+                Err(error) => {
+                    tracing::warn!("not listening on {address}: {}", error.spelled(&options.spelling))
+                }
             }
         }
         Ok(clients)
@@ -230,8 +233,6 @@ fn has_both_schemes(options: &MemberOptions, address: &Address, serves: Serves) 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use std::net::TcpListener;
-
     use super::*;
 
     #[test]
@@ -252,7 +253,12 @@ mod tests {
             "of the optional addresses, the first is taken, and the second has a port of this member"
         );
         options.network.listen_client = vec![taken];
-        let refused = Listeners::open(&options).err().unwrap().to_string();
-        assert!(refused.contains("in use by another process"), "{refused}");
+        let refused = Listeners::open(&options).err().unwrap();
+        assert!(
+            refused.to_string().contains("in use by another process"),
+            "{refused}"
+        );
+        let of_etcd = refused.spelled(&kvorum_options::Spelling::Etcd);
+        assert!(of_etcd.ends_with("with --listen-client-urls"), "{of_etcd}");
     }
 }

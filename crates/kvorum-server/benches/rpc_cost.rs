@@ -184,7 +184,7 @@ fn serve(workers: usize) -> HttpServer {
         .name("replica".to_owned())
         .spawn(answer)
         .unwrap();
-    let listener = listen("listen", &Address::new("127.0.0.1", 0)).unwrap();
+    let listener = listen(&Address::new("127.0.0.1", 0)).unwrap();
     let pending = handle.pending().clone();
     let background = move |worker| {
         let pending = pending.clone();

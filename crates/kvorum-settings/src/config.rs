@@ -28,7 +28,7 @@ use clap::{Arg, ArgAction, ArgMatches, Command, FromArgMatches};
 use data_dir::has_member;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::text;
-use kvorum_options::MemberOptions;
+use kvorum_options::{Alias, Key, MemberOptions, Spelling};
 use settings::{COMMON, GROUPS, Kind, TABLE};
 pub use settings::{LogFormat, LogOptions, LogOutput};
 use start_mode::StartSettings;
@@ -55,7 +55,7 @@ impl ServeSettings {
     /// # Errors
     /// They contradict each other.
     pub(crate) fn choose_start_mode(&mut self) -> Result<(), String> {
-        self.serve.start.mode = self.start.mode()?;
+        self.serve.start.mode = self.start.mode(&self.serve.spelling)?;
         Ok(())
     }
 
@@ -93,79 +93,45 @@ pub struct Configuration {
     pub warnings: Vec<String>,
     /// Messages to log at startup, one line each.
     pub notes: Vec<String>,
-    /// The flag or variable that each setting came from, for error messages.
-    pub origins: Origins,
+    pub(crate) origins: Origins,
 }
 
-/// The flag or variable that each setting came from. With these, error messages can use the name that the user typed,
-/// such as raft-kv-store's `--port` instead of kvorum's `listen-peer`.
+/// Where each setting has its value from.
 #[derive(Clone, Debug, Default)]
-pub struct Origins {
+pub(crate) struct Origins {
     by_key: BTreeMap<&'static str, Origin>,
-    /// The flag that supplied each address, as `(setting, address, flag)`. One setting, such as `listen-client`, can
-    /// hold addresses from several flags.
-    called: Vec<(&'static str, String, &'static str)>,
 }
 
 impl Origins {
-    /// Rewrites the setting names in an error message to the flags or variables that the user typed. This affects only
-    /// settings that were translated from a replaced system.
-    pub fn substitute(&self, text: &str) -> String {
-        let mut keys: Vec<&'static str> = TABLE.iter().map(|setting| setting.key).collect();
-        // Replace longer setting names first: `listen-client` is a prefix of `listen-client-optional`.
-        keys.sort_unstable_by_key(|key| std::cmp::Reverse(key.len()));
-        let mut text = text.to_owned();
-        for key in keys {
-            if let Some(word) = self.word(key, &text) {
-                text = replaced(&text, key, &word);
-            }
-        }
-        text
-    }
-
     /// Whether the user has set this setting.
     pub(crate) fn is_given(&self, key: &str) -> bool {
         self.by_key.contains_key(key)
     }
 
-    fn word(&self, key: &str, text: &str) -> Option<String> {
-        let is_meant = |(of, address, _): &&(&str, String, &str)| {
-            *of == key && text.contains(&format!("{key} {address} "))
-        };
-        if let Some((_, _, word)) = self.called.iter().find(is_meant) {
-            return Some((*word).to_owned());
-        }
-        match self.by_key.get(key)? {
+    /// The flag or variable of a replaced system that has set `key`, such as raft-kv-store's `--port` for `listen-peer`.
+    fn alias(&self, key: Key) -> Option<Alias> {
+        let word = match self.by_key.get(key.name())? {
             Origin::Environment(name) | Origin::EnvFile { name, .. } if !name.starts_with("KVORUM_") => {
-                Some(name.clone())
+                name.clone()
             }
-            Origin::Flag(flag) if *flag != key => Some(format!("--{flag}")),
-            _ => None,
-        }
+            Origin::Flag(flag) if *flag != key.name() => format!("--{flag}"),
+            _ => return None,
+        };
+        Some(Alias {
+            key,
+            address: None,
+            word,
+        })
     }
-}
 
-/// Replaces whole-word occurrences of the setting name `key` (or `--key`) with `word`.
-///
-/// A key without a hyphen, such as `name`, may also occur as an ordinary English word. Such a key is replaced only at
-/// the start of `text`, because error messages begin with the setting name.
-fn replaced(text: &str, key: &str, word: &str) -> String {
-    let is_part = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.' | '/' | '`');
-    let (mut out, mut rest) = (String::new(), text);
-    while let Some(at) = rest.find(key) {
-        let (before, after) = (&rest[..at], &rest[at + key.len()..]);
-        let bare = before.strip_suffix("--").unwrap_or(before);
-        let begins = !bare.ends_with(is_part) && (key.contains('-') || (out.is_empty() && bare.is_empty()));
-        if begins && !after.starts_with(|c| is_part(c) && c != '.') {
-            out.push_str(bare);
-            out.push_str(word);
-        } else {
-            out.push_str(before);
-            out.push_str(key);
+    fn spelling(&self, of_addresses: Vec<Alias>) -> Spelling {
+        let mut aliases = of_addresses;
+        aliases.extend(Key::ALL.iter().filter_map(|key| self.alias(*key)));
+        match aliases.is_empty() {
+            true => Spelling::Kvorum,
+            false => Spelling::Replaced(aliases),
         }
-        rest = after;
     }
-    out + rest
 }
 
 impl Configuration {
@@ -186,10 +152,7 @@ impl Configuration {
             settings: ServeSettings::default(),
             warnings: variables.warnings.clone(),
             notes: std::mem::take(&mut words.notes),
-            origins: Origins {
-                called: std::mem::take(&mut words.called),
-                ..Origins::default()
-            },
+            origins: Origins::default(),
         };
         if let Some(file) = &variables.file {
             config
@@ -244,9 +207,10 @@ impl Configuration {
                 .push(format!("{given} is empty, and has no effect; remove it"));
         }
         data_dir::check(&config, words.data_dir_of_id.as_deref())?;
+        config.settings.serve.spelling = config.origins.spelling(words.aliases);
         config.settings.choose_start_mode().map_err(Failure::usage)?;
         let checked = config.settings.serve.validate();
-        checked.map_err(|e| Failure::usage(config.origins.substitute(&e.to_string())))?;
+        checked.map_err(|error| Failure::usage(error.to_string()))?;
         // Under the name of a replaced system, its defaults are no surprise.
         if sources.started_as.is_none() {
             let warning = store_flags.warning(&config.settings.serve, config.settings.in_memory);
@@ -662,6 +626,14 @@ mod tests {
         all.sort_unstable();
         assert_eq!(grouped, all);
         assert!(COMMON.iter().all(|key| all.contains(key)));
+    }
+
+    #[test]
+    fn each_key_of_a_message_is_a_setting() {
+        // Only etcd's flags have ports for HTTP alone.
+        for key in Key::ALL.iter().filter(|key| **key != Key::ListenClientHttp) {
+            assert!(settings::find(key.name()).is_some(), "{key:?}");
+        }
     }
 
     #[test]

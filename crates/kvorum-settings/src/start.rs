@@ -19,6 +19,7 @@ use std::path::PathBuf;
 
 use host::Host;
 use kvorum_cli::failure::Failure;
+use kvorum_options::Alias;
 use variables::Variable;
 
 use crate::assignment::{Assignment, Flags, Origin};
@@ -41,9 +42,8 @@ pub struct Translation {
     /// Names of kvorum flags that mean something else in the replaced system, such as `--data-dir` in raft-kv-store.
     /// For these flags, kvorum uses the translated value in `flags`, not the value on the command line.
     pub consumed: Vec<&'static str>,
-    /// The flag that supplied each address, as `(setting, address, flag)`, for error messages. One setting, such as
-    /// `listen-client`, can hold addresses from several flags.
-    pub called: Vec<(&'static str, String, &'static str)>,
+    /// The flag that supplied each address, for error messages.
+    pub aliases: Vec<Alias>,
     /// The data directory that raft-kv-store's `--id` selects by default, if `--data-dir` is not given.
     pub data_dir_of_id: Option<PathBuf>,
     /// Warnings, one line each.

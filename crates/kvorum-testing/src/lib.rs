@@ -114,7 +114,7 @@ impl Member {
             return Ok(member);
         }
         Err(match ended.await {
-            Ok(Err(ServeError::Listen(why))) => io::Error::new(io::ErrorKind::AddrInUse, why),
+            Ok(Err(error @ ServeError::Bind { .. })) => io::Error::new(io::ErrorKind::AddrInUse, error),
             Ok(Err(error)) => io::Error::other(error),
             Ok(Ok(())) | Err(_) => io::Error::other("the member ended during its start"),
         })

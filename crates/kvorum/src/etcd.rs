@@ -10,7 +10,6 @@ use std::io::Write;
 use clap::Args;
 use kvorum_cli::failure::{self, Failure};
 use kvorum_runtime::has_data;
-use kvorum_settings::config::Origins;
 use kvorum_settings::etcd::{Action, read_arguments};
 
 use crate::serve::{self, Run};
@@ -41,7 +40,6 @@ pub fn run(args: EtcdArgs) -> Result<(), Failure> {
             let format = plan.settings.log.format;
             let options = plan.settings.serve.clone();
             let run = Run {
-                origins: Origins::default(),
                 settings: plan.settings,
                 warnings: plan.warnings,
                 notes: plan.notes,

@@ -17,7 +17,7 @@ use kvorum_cli::password::parse_user;
 use kvorum_options::standby::StandbyOptions;
 use kvorum_runtime::{ServeError, check_standby, find_data_dir};
 use kvorum_server::{Observer, serve};
-use kvorum_settings::config::{Configuration, Flags, Origins, ServeSettings, Sources, memory};
+use kvorum_settings::config::{Configuration, Flags, ServeSettings, Sources, memory};
 use kvorum_settings::start::{EnvFile, StoreFlags, Variables};
 
 /// Run a member
@@ -106,7 +106,7 @@ pub fn run(args: ServeArgs) -> Result<(), Failure> {
         mut settings,
         warnings,
         mut notes,
-        origins,
+        ..
     } = args.source.load()?;
     if settings.serve.standby.is_on() {
         prepare_standby(&mut settings.serve.standby)?;
@@ -121,7 +121,6 @@ pub fn run(args: ServeArgs) -> Result<(), Failure> {
         }
     }
     let run = Run {
-        origins,
         settings,
         warnings,
         notes,
@@ -137,8 +136,6 @@ pub struct Run {
     pub warnings: Vec<String>,
     /// Messages for the log at start, one line each.
     pub notes: Vec<String>,
-    /// The names under which the user set the settings, for error messages.
-    pub origins: Origins,
     /// Stop the member when its standard input is closed.
     pub until_stdin_closes: bool,
 }
@@ -169,9 +166,9 @@ pub fn run_member(run: Run, on_error: impl FnOnce(&ServeError, &str)) -> Result<
     }
     process::raise_open_files();
     allocator::keep_within(options.memory_budget);
-    let started_with = options.clone();
+    let spelling = options.spelling.clone();
     let failed = |error: ServeError| {
-        let message = started_with.worded(&run.origins.substitute(&error.to_string()));
+        let message = error.spelled(&spelling);
         on_error(&error, &message);
         Failure::error(message)
     };

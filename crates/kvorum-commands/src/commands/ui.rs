@@ -94,7 +94,8 @@ pub(crate) async fn execute(args: UiArgs) -> Result<(), Failure> {
         (_, false) => Lending::Never,
     };
     let mut signals = Signals::new()?;
-    let listener = http::listen("listen", &listen).map_err(Failure::error)?;
+    let listener =
+        http::listen(&listen).map_err(|error| Failure::error(error.explain("listen", "--listen")))?;
     let ui = match secure > 0 {
         true => Ui::over_tls(endpoints, !args.only, &tls).map_err(Failure::usage)?,
         false => Ui::new(endpoints, !args.only),

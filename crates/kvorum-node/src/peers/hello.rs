@@ -158,10 +158,7 @@ impl fmt::Display for Rejection {
                 f,
                 "this is cluster {own:032x}, not {theirs:032x}: check addresses and data directories"
             ),
-            Rejection::OtherFounders => write!(
-                f,
-                "{OTHER_CLUSTER}: its token or initial members differ; check --cluster-token and --initial-cluster"
-            ),
+            Rejection::OtherFounders => write!(f, "{OTHER_CLUSTER}: its token or initial members differ"),
             Rejection::NotSought { own, name, sought } => write!(
                 f,
                 "this is member {own:016x} ({name}), not {sought:016x}: check the peer addresses"
@@ -186,10 +183,7 @@ impl fmt::Display for Rejection {
                 "another process runs with the data of member {member:016x}, at {at}: stop one of the two; a copy of a data \
                  directory is no new member (`kvorum member add` announces one)"
             ),
-            Rejection::Removed(member) => write!(
-                f,
-                "member {member:016x} was removed from the cluster; start it with --join and another, empty directory as a new member"
-            ),
+            Rejection::Removed(member) => write!(f, "member {member:016x} was removed from the cluster"),
             Rejection::OtherHistory(own) => write!(
                 f,
                 "{own} {OTHER_HISTORY}, since a member came back from an old backup; the log of the one that stays without \

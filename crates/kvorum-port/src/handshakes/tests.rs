@@ -29,7 +29,7 @@ fn server(connections_max: usize, idle_min: Duration) -> HttpServer {
         ..ServerOptions::default()
     };
     let tls = Arc::new(ServerTls::open(options).unwrap());
-    let socket = Socket::Tls(listen("listen", &Address::new("127.0.0.1", 0)).unwrap(), tls);
+    let socket = Socket::Tls(listen(&Address::new("127.0.0.1", 0)).unwrap(), tls);
     let service = service_fn(|_| ready(Ok::<_, Infallible>(plain(200, "."))));
     let limits = HttpLimits {
         connections_max,

@@ -14,7 +14,7 @@ use crate::directory::others;
 use crate::ending::StartError;
 use crate::peers::handshake::own_hello;
 use crate::peers::questions::ask_all;
-use crate::peers::refusals::{Ground, forbids};
+use crate::peers::refusals::{Ground, explain, forbids};
 
 /// What an initial member tells its callers before it begins.
 pub(super) const ASKING: &str = "this member is new, and is asking its peers whether it has run before";
@@ -120,7 +120,7 @@ pub(super) fn ask_peers(
         match answer {
             Ok(peer) => level = level.max(Some(peer.feature_level)),
             Err(status) if forbids(&mut beginning, &status, &address, identity.member) => {
-                let mut why = status.message().to_owned();
+                let mut why = explain(&status, identity.member, &options.spelling);
                 if Ground::against(identity.member, &status) == Ground::OtherFounders {
                     why += &advice_for_other_cluster(options);
                 }

@@ -163,7 +163,7 @@ impl<'a, 'c> Waiting<'a, 'c> {
     ) -> Result<bool, StartError> {
         if self.evidence.wish == Wish::Found && !Places::of(options).has_identity() {
             // Opening would create the directory, which must not appear inside that of another member.
-            refuse_nested_cluster(&options.data_dir).map_err(|why| why.at_start(&options.data_dir))?;
+            refuse_nested_cluster(&options.data_dir).map_err(|why| why.at_start(options))?;
         }
         let mut volume = Volume::open(options)?;
         volume.damage = damage;
@@ -375,7 +375,8 @@ impl<'a, 'c> Waiting<'a, 'c> {
         let is_early = !self.context.lobby.is_open() && !self.evidence.is_grace_over;
         match obstacle {
             Obstacle::NotExpected if !self.evidence.may_wait => {
-                return Err(StartError::Refused(advice::refusals(&self.evidence)));
+                let why = advice::refusals(&self.evidence, &volume.options.spelling);
+                return Err(StartError::Refused(why));
             }
             Obstacle::Grace => return self.wait_briefly(),
             Obstacle::Missing(_) if is_early => return self.wait_briefly(),

@@ -1,7 +1,7 @@
 //! How a member that cannot use its files returns to its cluster. The steps depend on how the member is started.
 
 use kvorum_model::shell::word;
-use kvorum_options::{MemberOptions, StartMode};
+use kvorum_options::{Key, MemberOptions, StartMode};
 
 /// What keeps a member from using its files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,7 +53,8 @@ pub(crate) fn way_back(options: &MemberOptions, loss: Loss) -> String {
             format!("{replace}, then start this member with an empty directory; {KEEP}")
         }
         _ => format!(
-            "{replace}, then start this member with an empty directory and --join, with all members in --initial-cluster; {KEEP}"
+            "{replace}, then start this member with an empty directory and --join, with all members in {}; {KEEP}",
+            options.spelling.flag(Key::InitialCluster)
         ),
     };
     format!("if its cluster has other members, {steps}")

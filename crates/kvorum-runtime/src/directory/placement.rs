@@ -315,7 +315,7 @@ mod tests {
         let (dir, options) = directory(&["apart/CURRENT", "apart/g-1/MANIFEST"]);
         let refused = refuse_strange_content(&options, &dir.path().join("apart"))
             .unwrap_err()
-            .to_string();
+            .spelled(&options.spelling);
         assert!(refused.contains("mount its disk"), "{refused}");
     }
 
@@ -335,7 +335,7 @@ mod tests {
         std::fs::write(dir.path().join("notes.txt"), "x").unwrap();
         let refused = refuse_strange_content(&options, dir.path())
             .unwrap_err()
-            .to_string();
+            .spelled(&options.spelling);
         assert!(refused.contains("notes.txt"), "{refused}");
     }
 
@@ -371,7 +371,7 @@ mod tests {
             let (dir, mut options) = directory(&[&["new_member_envs", "scripts/state"], names].concat());
             options.etcd.identity = Some(Default::default());
             assert!(is_used_by_others(&options));
-            refuse_strange_content(&options, dir.path()).map_err(|why| why.to_string())
+            refuse_strange_content(&options, dir.path()).map_err(|why| why.spelled(&Default::default()))
         };
         assert_eq!(check(&[]), Ok(()));
         assert!(check(&["member/snap/db", "set-aside-swap-1/identity"]).is_err());
@@ -390,7 +390,9 @@ mod tests {
         let (dir, _) = directory(&["a/b/identity", "a/c/"]);
         std::os::unix::fs::symlink("a/b", dir.path().join("link")).unwrap();
         std::fs::write(dir.path().join("a/c/identity"), "the private key of somebody").unwrap();
-        let check = |path: &str| refuse_nested_cluster(&dir.path().join(path)).map_err(|why| why.to_string());
+        let check = |path: &str| {
+            refuse_nested_cluster(&dir.path().join(path)).map_err(|why| why.spelled(&Default::default()))
+        };
         for inside in ["a/b/data", "a/b/x/y", "link/data"] {
             assert!(check(inside).unwrap_err().contains("is inside"), "{inside}");
         }

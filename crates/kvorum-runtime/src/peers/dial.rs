@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use kvorum_node::Lane;
 use kvorum_node::peers::{Hello, PATIENCE};
-use kvorum_options::{Address, MemberOptions};
+use kvorum_options::{Address, MemberOptions, Spelling};
 use kvorum_proto::Reason;
 use kvorum_proto::codec::{Outgoing, Received};
 use kvorum_proto::kvorum::v1::Frame;
@@ -70,8 +70,7 @@ pub(crate) struct Calls {
     /// Whether this member's own client port has TLS.
     has_client_tls: bool,
     plaintext_peers: Arc<PlaintextPeers>,
-    /// Whether this member was started with etcd's flags.
-    pub(crate) is_etcd: bool,
+    pub(crate) spelling: Spelling,
     pub(crate) timeouts: PeerTimeouts,
     /// Addresses whose last connection fell back from TLS to plaintext. Used to warn only once per address.
     in_plaintext: Arc<Mutex<BTreeSet<String>>>,
@@ -99,7 +98,7 @@ impl Calls {
             allow_plaintext_clients: options.plaintext.allow_clients,
             has_client_tls: own.is_on(),
             plaintext_peers,
-            is_etcd: options.etcd.identity.is_some(),
+            spelling: options.spelling.clone(),
             timeouts: PeerTimeouts {
                 vote: options.raft.vote_timeout,
                 append: options.raft.append_timeout,

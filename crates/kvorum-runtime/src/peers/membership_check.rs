@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use kvorum_node::peers::{Conclusion, Inquiry, Responder, Verdict};
 use kvorum_node::{Input, PeerMessage};
+use kvorum_options::Key;
 
 use crate::clock;
 use crate::ending::End;
@@ -85,19 +86,24 @@ impl Shared {
     pub(crate) fn end_if_concluded(&self) {
         let status = self.replica.status();
         let links = self.links();
+        let flag = |key| self.calls.spelling.flag(key);
         let end = match links.conclusion(clock::now(), &status.configuration) {
             None => return,
             Some(Conclusion::Removed) => End::Removed,
-            Some(Conclusion::OtherCluster(0)) => End::Stranger(
-                "it belongs to another cluster: most members of --initial-cluster have a different token or \
-                 different initial members; check --cluster-token, --initial-cluster and --data-dir"
-                    .to_owned(),
-            ),
+            Some(Conclusion::OtherCluster(0)) => End::Stranger(format!(
+                "it belongs to another cluster: most members of {initial_cluster} have a different token or \
+                 different initial members; check {}, {initial_cluster} and {}",
+                flag(Key::ClusterToken),
+                flag(Key::DataDir),
+                initial_cluster = flag(Key::InitialCluster)
+            )),
             Some(Conclusion::OtherCluster(theirs)) => {
                 let own = links.own().cluster_uuid;
                 End::Stranger(format!(
-                    "the data belongs to cluster {own:032x}, but most members of --initial-cluster belong to cluster \
-                     {theirs:032x}; check --data-dir and the addresses in --initial-cluster"
+                    "the data belongs to cluster {own:032x}, but most members of {initial_cluster} belong to cluster \
+                     {theirs:032x}; check {} and the addresses in {initial_cluster}",
+                    flag(Key::DataDir),
+                    initial_cluster = flag(Key::InitialCluster)
                 ))
             }
         };

@@ -7,12 +7,12 @@ use std::time::Duration;
 use kvorum_api::names::member_label;
 use kvorum_model::shell::word;
 use kvorum_node::peers::{Failure, Hello, Leaderless, Responder, Verdict};
-use kvorum_options::wording::worded;
+use kvorum_options::{Key, Spelling};
 use tonic::{Code, Status};
 
 use crate::clock;
 use crate::directory::placement::rescue_command;
-use crate::peers::refusals::parse_refusal;
+use crate::peers::refusals::{explain, parse_refusal};
 use crate::peers::{PeerNet, Shared};
 
 /// How often the member checks whether it has a leader.
@@ -43,7 +43,7 @@ async fn watch_leader(shared: Weak<Shared>, rescue: String) {
                 // This member's log conflicts with a peer's, and the other members may or may not have a leader. So the
                 // operator must choose whether to discard or keep the writes that only this member has.
                 let name = word(&shared.replica.identity().name);
-                let join = worded("--join", shared.calls.is_etcd);
+                let join = shared.calls.spelling.flag(Key::Join);
                 tracing::error!(
                     "a member was restored from an old backup, and the logs of the members differ. If the other \
                      members have a leader (`kvorum status`), they continue without the writes that only this \
@@ -56,10 +56,11 @@ async fn watch_leader(shared: Weak<Shared>, rescue: String) {
                     shared.links().own().addresses.join(","),
                     word(&shared.replica.identity().name),
                 );
-                let advertise = worded("--advertise-peer HOST:PORT", shared.calls.is_etcd);
+                let spelling = &shared.calls.spelling;
+                let (advertise, hint) = (spelling.flag(Key::AdvertisePeer), spelling.address_hint());
                 tracing::warn!(
                     "waiting for the cluster's log; the other members connect to this one at {own}. If that \
-                     address is wrong, restart with {advertise}. If `kvorum member list` shows \
+                     address is wrong, restart with {advertise} {hint}. If `kvorum member list` shows \
                      another address, run `kvorum member update {name} --peer {own}`"
                 );
             } else if time >= GIVE_UP_AFTER && !shared.links().is_refused() {
@@ -130,7 +131,7 @@ impl Shared {
     pub(crate) fn note_opened(&self, peer: u64, address: &str, answer: &Hello) -> Result<(), Status> {
         let opened = self.links().opened(peer, address, answer);
         let was_reported = opened.map_err(Status::failed_precondition)?;
-        if self.calls.is_etcd {
+        if self.calls.spelling == Spelling::Etcd {
             // Start scripts wait for etcd's message, as proof that the cluster accepts this member.
             tracing::info!(
                 "local-member-id" = format!("{:x}", self.replica.identity().member_id),
@@ -147,9 +148,10 @@ impl Shared {
     /// Records a failed attempt to connect to `peer` at `address`.
     pub(crate) fn note_failure(&self, peer: u64, address: &str, status: &Status) {
         self.yield_if_duplicate(peer, status);
+        let why = explain(status, self.replica.identity().member_id, &self.calls.spelling);
         let failure = Failure {
             address: address.to_owned(),
-            why: status.message().to_owned(),
+            why: why.clone(),
             is_refusal: status.code() != Code::Unavailable,
         };
         let is_to_be_told = {
@@ -170,7 +172,6 @@ impl Shared {
         };
         if is_to_be_told {
             let peer = self.label(peer);
-            let why = worded(status.message(), self.calls.is_etcd);
             match status.code() {
                 Code::Unavailable => tracing::warn!(peer, address, "peer does not answer: {why}"),
                 _ => tracing::warn!(peer, address, "peer refuses: {why}"),
@@ -180,9 +181,6 @@ impl Shared {
 
     /// A readable list of all peers with their addresses and last errors.
     fn describe_peers(&self) -> String {
-        worded(
-            &self.links().describe(|peer| self.label(peer)),
-            self.calls.is_etcd,
-        )
+        self.links().describe(|peer| self.label(peer))
     }
 }

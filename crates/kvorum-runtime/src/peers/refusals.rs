@@ -5,6 +5,7 @@
 //! `PermissionDenied`.
 
 use kvorum_node::peers::{BootstrapRefusals, Rejection, Responder, Verdict};
+use kvorum_options::{Key, Spelling};
 use kvorum_proto::REASON;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
@@ -69,10 +70,35 @@ impl Ground {
     }
 }
 
+/// The text of a rejection, and which settings the rejected member must change.
+fn with_advice(rejection: &Rejection, spelling: &Spelling) -> String {
+    match rejection {
+        Rejection::OtherFounders => format!(
+            "{rejection}; check {} and {}",
+            spelling.flag(Key::ClusterToken),
+            spelling.flag(Key::InitialCluster)
+        ),
+        Rejection::Removed(_) => format!(
+            "{rejection}; start it with {} and another, empty directory as a new member",
+            spelling.flag(Key::Join)
+        ),
+        _ => rejection.to_string(),
+    }
+}
+
+/// The text of a refusal for the operator of the member `own`. Its sender cannot know how that member spells its settings.
+pub(crate) fn explain(refusal: &Status, own: u64, spelling: &Spelling) -> String {
+    match Ground::against(own, refusal) {
+        Ground::OtherFounders => with_advice(&Rejection::OtherFounders, spelling),
+        Ground::Removed(member) => with_advice(&Rejection::Removed(member), spelling),
+        _ => refusal.message().to_owned(),
+    }
+}
+
 /// Encodes a rejection as a gRPC status. `own` is this member's ID.
 pub(crate) fn refusal(rejection: &Rejection, own: u64) -> Status {
     let ground = Ground::of(rejection);
-    let text = older::rejection_text(ground, rejection.to_string());
+    let text = older::rejection_text(ground, with_advice(rejection, &Spelling::Kvorum));
     let mut refusal = match rejection {
         Rejection::Removed(_) => Status::permission_denied(text),
         Rejection::NotAwaited { .. } => Status::not_found(text),
@@ -189,6 +215,27 @@ mod tests {
                 [only_code, only_text].map(|status| Ground::against(OWN, &status)),
                 [ground; 2]
             );
+        }
+    }
+
+    #[test]
+    fn the_advice_of_a_refusal_names_the_flags_of_the_refused_member() {
+        for (rejection, of_kvorum, of_etcd) in [
+            (
+                Rejection::Removed(OWN),
+                "with --join and",
+                "with --initial-cluster-state=existing and",
+            ),
+            (
+                Rejection::OtherFounders,
+                "check --cluster-token",
+                "check --initial-cluster-token",
+            ),
+        ] {
+            let sent = refusal(&rejection, 7);
+            assert!(sent.message().contains(of_kvorum), "{sent}");
+            assert_eq!(explain(&sent, OWN, &Spelling::Kvorum), sent.message());
+            assert!(explain(&sent, OWN, &Spelling::Etcd).contains(of_etcd));
         }
     }
 

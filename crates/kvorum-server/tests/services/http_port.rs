@@ -82,13 +82,18 @@ fn quick(change: impl FnOnce(&mut HttpLimits)) -> Server {
 fn a_port_in_use_is_told_in_one_line() {
     let server = Server::start();
     let address = Address::new("127.0.0.1", server.address.port());
-    let error = listen("listen-client", &address).unwrap_err();
+    let refusal = |address: &Address| {
+        listen(address)
+            .unwrap_err()
+            .explain("listen-client", "--listen-client")
+    };
+    let error = refusal(&address);
     let port = server.address.port();
     let expected = format!(
         "listen-client 127.0.0.1:{port} is in use by another process; stop it, or choose another port with --listen-client"
     );
     assert_eq!(error, expected);
-    let error = listen("listen-client", &Address::new("192.0.2.1", 1)).unwrap_err();
+    let error = refusal(&Address::new("192.0.2.1", 1));
     assert!(error.contains("not an address of this machine"), "{error}");
 }
 
@@ -265,7 +270,7 @@ fn a_refused_request_does_not_break_its_connection() {
 
 #[test]
 fn hundreds_of_clients_can_connect_at_the_same_time() {
-    let listener = listen("listen-client", &Address::new("127.0.0.1", 0)).unwrap();
+    let listener = listen(&Address::new("127.0.0.1", 0)).unwrap();
     let address = listener.local_addr().unwrap();
     // Nobody accepts: without a place in the queue the last one is never connected.
     let connected: Vec<TcpStream> = (0..400)

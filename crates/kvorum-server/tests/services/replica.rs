@@ -309,7 +309,7 @@ impl Server {
             audit: setting.audit,
             phase: phases,
         };
-        let listener = listen("listen-client", &Address::new("127.0.0.1", 0)).unwrap();
+        let listener = listen(&Address::new("127.0.0.1", 0)).unwrap();
         let pending = handle.pending().clone();
         let background = move |worker| {
             let pending = pending.clone();

@@ -17,7 +17,7 @@ use tonic::body::Body;
 /// Programs can serve services of their own.
 #[tokio::test]
 async fn any_service_can_be_served() {
-    let listener = listen("listen", &Address::new("127.0.0.1", 0)).unwrap();
+    let listener = listen(&Address::new("127.0.0.1", 0)).unwrap();
     let address = listener.local_addr().unwrap();
     let (phase, _) = tokio::sync::watch::channel(Phase::Serving);
     let own = service_fn(|_| ready(Ok::<_, Infallible>(Response::new(Body::new("own".to_owned())))));
@@ -54,7 +54,7 @@ fn a_handshake_that_does_not_go_on_is_ended() {
         key_file: Some(key),
         ..ServerOptions::default()
     });
-    let listener = listen("listen", &Address::new("127.0.0.1", 0)).unwrap();
+    let listener = listen(&Address::new("127.0.0.1", 0)).unwrap();
     let address = listener.local_addr().unwrap();
     let limits = HttpLimits {
         header_timeout: Duration::from_millis(200),

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use kvorum_options::formation::{CONFLICTS_WITH_DISCOVER, Discover};
 use kvorum_options::join_token::JoinToken;
-use kvorum_options::{Address, JoinTokenSource, StartMode};
+use kvorum_options::{Address, JoinTokenSource, Key, Spelling, StartMode};
 
 /// Each field has the value of the setting with its name.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,12 +35,13 @@ impl StartSettings {
     ///
     /// # Errors
     /// The settings contradict each other.
-    pub(crate) fn mode(&self) -> Result<StartMode, String> {
+    pub(crate) fn mode(&self, spelling: &Spelling) -> Result<StartMode, String> {
         let token = self.token()?;
         let joins_through = !self.join_through.is_empty();
+        let conflict = |key| Err(format!("{} {CONFLICTS_WITH_DISCOVER}", spelling.name(key)));
         Ok(match &self.discover {
-            Some(_) if self.join => return Err(format!("join {CONFLICTS_WITH_DISCOVER}")),
-            Some(_) if joins_through => return Err(format!("join-through {CONFLICTS_WITH_DISCOVER}")),
+            Some(_) if self.join => return conflict(Key::Join),
+            Some(_) if joins_through => return conflict(Key::JoinThrough),
             Some(discover) => StartMode::Discover(discover.clone()),
             None if self.join => StartMode::Join,
             None if joins_through => StartMode::JoinThrough {

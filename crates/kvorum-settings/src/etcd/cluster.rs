@@ -4,7 +4,7 @@ use std::net::{IpAddr, ToSocketAddrs, UdpSocket};
 use std::path::PathBuf;
 
 use kvorum_options::etcd::{Endpoint, EtcdIdentity, Listener, Serves};
-use kvorum_options::{Address, InitialMember, MemberOptions};
+use kvorum_options::{Address, InitialMember, MemberOptions, Spelling};
 
 use super::flags::find;
 use super::urls::{Scheme, Url, parse_cluster, parse_list};
@@ -223,6 +223,7 @@ pub fn membership(values: &Values, serve: &mut MemberOptions, has_data: bool) ->
         .collect::<Result<_, String>>()?;
     serve.network.advertise_peer = own_addresses.first().cloned();
     let texts = |urls: &[Url]| urls.iter().map(ToString::to_string).collect();
+    serve.spelling = Spelling::Etcd;
     serve.etcd.identity = Some(EtcdIdentity {
         founders: cluster
             .iter()

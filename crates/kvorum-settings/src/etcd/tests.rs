@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use kvorum_options::etcd::{Compaction, Endpoint, Serves};
-use kvorum_options::{Address, MemberOptions, StartMode};
+use kvorum_options::{Address, Key, MemberOptions, StartMode};
 use kvorum_options::{AuthToken, SignMethod};
 
 use super::command_line::{Invocation, read};
@@ -343,6 +343,22 @@ fn without_flags_it_is_etcds_default_member() {
         (log.format, log.outputs),
         (LogFormat::Json, vec![LogOutput::Stderr])
     );
+}
+
+#[test]
+fn messages_name_a_flag_of_etcd_or_the_variable_of_the_setting() {
+    let spelling = served("--name=a").spelling;
+    for key in Key::ALL {
+        let spelled = spelling.flag(*key);
+        let word = spelled.split_once('=').map_or(&*spelled, |(word, _)| word);
+        match word.strip_prefix("--") {
+            Some(flag) => assert!(find(flag).is_some(), "{spelled}"),
+            None => assert_eq!(
+                word,
+                format!("KVORUM_{}", key.name().replace('-', "_").to_uppercase())
+            ),
+        }
+    }
 }
 
 #[test]

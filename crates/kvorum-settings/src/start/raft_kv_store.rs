@@ -8,7 +8,7 @@ use std::path::Path;
 
 use clap::Args;
 use kvorum_cli::failure::Failure;
-use kvorum_options::{Address, InitialMember, MemberOptions};
+use kvorum_options::{Address, Alias, InitialMember, Key, MemberOptions};
 
 use super::Translation;
 use super::host::Host;
@@ -156,9 +156,11 @@ pub fn translate(flags: &StoreFlags, native: &Flags, host: &Host) -> Result<Tran
         ("--metrics-port", metrics),
     ];
     for (flag, port) in ports {
-        translation
-            .called
-            .extend(port.map(|port| ("listen-client", every_interface(port), flag)));
+        translation.aliases.extend(port.map(|port| Alias {
+            key: Key::ListenClient,
+            address: Some(Address::new(kvorum_options::EVERY_INTERFACE, port)),
+            word: flag.to_owned(),
+        }));
     }
     if flags.port.is_some() || flags.http_port.is_some() || metrics.is_some() {
         let flag = if flags.http_port.is_some() {

@@ -33,7 +33,8 @@ fn is_fatal(error: &ServeError, options: &MemberOptions) -> bool {
         ServeError::Removed | ServeError::Fatal(_) => false,
         // A deletion would not make room for a new member.
         ServeError::Start(StartError::NoSpace { .. }) => false,
-        ServeError::Listen(_)
+        ServeError::Bind { .. }
+        | ServeError::Listen(_)
         | ServeError::Start(
             StartError::Refused(_)
             | StartError::NotJoined { .. }

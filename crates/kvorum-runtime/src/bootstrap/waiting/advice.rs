@@ -2,7 +2,7 @@
 
 use kvorum_model::shell::word;
 use kvorum_node::start::{Answer, Evidence, Obstacle, Peer, Refusal};
-use kvorum_options::MemberOptions;
+use kvorum_options::{Key, MemberOptions, Spelling};
 
 use super::volume::Volume;
 use crate::bootstrap::discovery::{self, Discovery};
@@ -21,6 +21,7 @@ pub(super) fn advice(
     discovery: Option<&Discovery>,
 ) -> String {
     let options = &volume.options;
+    let initial_cluster = options.spelling.flag(Key::InitialCluster);
     let discovery = || discovery.expect("only a member with --discover has such an obstacle");
     match obstacle {
         Obstacle::Peer(peer) => about_peer(peer, options),
@@ -47,13 +48,13 @@ pub(super) fn advice(
             names = names.join(", ")
         ),
         Obstacle::Apart(names) => format!(
-            "this member was restored as a cluster of one, but --initial-cluster also lists {names}, with the data of another \
+            "this member was restored as a cluster of one, but {initial_cluster} also lists {names}, with the data of another \
              cluster, so clients would see separate stores; choose the member whose data you keep, stop the others and move \
              their data aside, restart the chosen one if it waits, and add the others with `kvorum member add`; to serve \
-             apart, remove {names} from --initial-cluster",
+             apart, remove {names} from {initial_cluster}",
             names = names.join(", ")
         ),
-        Obstacle::NotExpected => StartError::Refused(refusals(evidence)).to_string(),
+        Obstacle::NotExpected => StartError::Refused(refusals(evidence, &options.spelling)).to_string(),
         Obstacle::NotAdmitted(caller, why) => format!(
             "this member lost its data, and the cluster of {} does not admit it: {why}; it joins after `kvorum member replace {}`",
             caller.name,
@@ -93,14 +94,16 @@ fn about_peer(peer: &Peer, options: &MemberOptions) -> String {
     let name = &peer.name;
     let own = word(&options.name);
     let address = options.peer_address();
+    let [join, cluster_token, initial_cluster] =
+        [Key::Join, Key::ClusterToken, Key::InitialCluster].map(|key| options.spelling.flag(key));
     if peer.invitation.is_some() {
         return match peer.has_leader {
             true => format!(
                 "the cluster of {name} expects this member, but does not confirm its address {address}; run `kvorum member update \
-                 {own} --peer {address}`, or start this member with --join"
+                 {own} --peer {address}`, or start this member with {join}"
             ),
             false => format!(
-                "the cluster of {name} expects this member, but has no leader; start its other members, or start this one with --join"
+                "the cluster of {name} expects this member, but has no leader; start its other members, or start this one with {join}"
             ),
         };
     }
@@ -123,7 +126,7 @@ fn about_peer(peer: &Peer, options: &MemberOptions) -> String {
         ),
         Answer::OtherCluster => format!(
             "{name} runs another cluster than these settings would bootstrap, and says: {}; this member joins that cluster once it is \
-             expected; for a new cluster, check --cluster-token and --initial-cluster, or run `kvorum cluster bootstrap --force`",
+             expected; for a new cluster, check {cluster_token} and {initial_cluster}, or run `kvorum cluster bootstrap --force`",
             peer.refusal
         ),
         Answer::SetAside => set_aside_at(name),
@@ -138,16 +141,20 @@ fn set_aside_at(name: &str) -> String {
 }
 
 /// Why no peer has invited this member, with each reason once.
-pub(super) fn refusals(evidence: &Evidence) -> String {
+pub(super) fn refusals(evidence: &Evidence, spelling: &Spelling) -> String {
     let reasons = each_once(evidence.peers.iter().flatten().map(|peer| &peer.refusal));
     match reasons.is_empty() {
-        true => "no peer in --initial-cluster expects this member".to_owned(),
+        true => format!(
+            "no peer in {} expects this member",
+            spelling.flag(Key::InitialCluster)
+        ),
         false => reasons,
     }
 }
 
 pub(super) fn refused(volume: &Volume, refusal: Refusal) -> StartError {
     let options = &volume.options;
+    let flag = |key| options.spelling.flag(key);
     match refusal {
         Refusal::Barred => volume.unusable(volume.bar().unwrap_or_default()),
         Refusal::NoWish => {
@@ -157,14 +164,19 @@ pub(super) fn refused(volume: &Volume, refusal: Refusal) -> StartError {
                 .err()
                 .unwrap_or_else(|| StartError::directory(options, why.to_owned()))
         }
-        Refusal::StandbyOfSeveral => StartError::other(
-            "a standby of etcd begins with one member; remove --initial-cluster, and add the others with `kvorum member add`",
-        ),
-        Refusal::StandbyWithOnePort => StartError::other(
-            "a standby that begins with several members needs a port for peers; give --listen-peer another one than --listen-client",
-        ),
-        Refusal::StandbyWithStoreElsewhere => StartError::other(
-            "a standby of etcd begins with its store in --data-dir; remove --store-dir, and move the store after the first start",
-        ),
+        Refusal::StandbyOfSeveral => StartError::Other(format!(
+            "a standby of etcd begins with one member; remove {}, and add the others with `kvorum member add`",
+            flag(Key::InitialCluster)
+        )),
+        Refusal::StandbyWithOnePort => StartError::Other(format!(
+            "a standby that begins with several members needs a port for peers; give {} another one than {}",
+            flag(Key::ListenPeer),
+            flag(Key::ListenClient)
+        )),
+        Refusal::StandbyWithStoreElsewhere => StartError::Other(format!(
+            "a standby of etcd begins with its store in {}; remove {}, and move the store after the first start",
+            flag(Key::DataDir),
+            flag(Key::StoreDir)
+        )),
     }
 }

@@ -318,9 +318,9 @@ impl Volume {
     /// Makes the directory that of an initial member of a new cluster.
     pub(super) fn found(&mut self, incarnation: u128, feature_level: u32) -> Result<(), StartError> {
         let dir = &self.options.data_dir;
-        refuse_nested_cluster(dir).map_err(|why| why.at_start(dir))?;
+        refuse_nested_cluster(dir).map_err(|why| why.at_start(&self.options))?;
         if !self.options.formation.has_initial_data() {
-            refuse_unfinished_restore(dir).map_err(|why| why.at_start(dir))?;
+            refuse_unfinished_restore(dir).map_err(|why| why.at_start(&self.options))?;
             self.store(initial::identity(&self.options, incarnation), feature_level)?;
             if self.options.start.mode.discovers() {
                 tracing::info!("bootstrapping a new, empty cluster");
