@@ -133,7 +133,7 @@ impl MemberOptions {
         require(!(self.start.serve_when_voter && self.shares_peer_port()), || {
             format!(
                 "with serve-when-voter, {listen_peer} needs a port of its own: other members must reach this member before \
-             it serves clients"
+                 it serves clients"
             )
         })?;
         let peer = self.peer_address();

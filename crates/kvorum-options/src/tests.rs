@@ -45,8 +45,10 @@ fn defaults_are_a_valid_lone_member() {
 /// The Docker command in etcd's release notes sets `0.0.0.0` as the peer address of a single member.
 #[test]
 fn a_lone_member_needs_no_address_for_peers() {
-    let mut options = MemberOptions::default();
-    options.name = "etcd server 1 (a/b:c@d)".into();
+    let mut options = MemberOptions {
+        name: "etcd server 1 (a/b:c@d)".into(),
+        ..MemberOptions::default()
+    };
     options.start.initial_cluster = vec!["etcd server 1 (a/b:c@d)=0.0.0.0:2380".parse().unwrap()];
     options.validate().unwrap();
 }
@@ -258,8 +260,10 @@ fn initial_members_are_looked_for_in_the_domain_too() {
 
 #[test]
 fn what_others_are_told_can_be_reached() {
-    let mut options = MemberOptions::default();
-    options.name = "n2".into();
+    let mut options = MemberOptions {
+        name: "n2".into(),
+        ..MemberOptions::default()
+    };
     options.start.initial_cluster = vec!["n1=a:2380".parse().unwrap(), "n2=b:2380".parse().unwrap()];
     options.network.listen_client = vec![Address::new("0.0.0.0", 2379)];
     options.network.listen_peer = Address::new("0.0.0.0", 2380);
