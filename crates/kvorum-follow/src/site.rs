@@ -66,18 +66,21 @@ pub enum SourceKind {
 /// Finds out how the source can be copied.
 ///
 /// # Errors
-/// It does not answer, refuses the standby, or takes no writes.
+/// It does not answer, refuses the standby, takes no writes, or runs a binary that is too old.
 pub fn source_kind(options: &StandbyOptions) -> BoxFuture<'_, Result<SourceKind, String>> {
     let is_writer = |card: &Card| match card.role {
         Role::Writer => Ok(()),
         _ => Err(Failure::Trouble(not_the_writer(card))),
     };
     Box::pin(async move {
-        match Dialer::new(options).find(&[], is_writer).await {
-            Ok(_) => Ok(SourceKind::Site),
-            Err(failure) if failure.kind == Silence::NoSite => Ok(SourceKind::Etcd),
-            Err(failure) => Err(failure.why),
-        }
+        let dialer = Dialer::new(options);
+        let kind = match dialer.find(&[], is_writer).await {
+            Ok(_) => SourceKind::Site,
+            Err(failure) if failure.kind == Silence::NoSite => SourceKind::Etcd,
+            Err(failure) => return Err(failure.why),
+        };
+        dialer.check_floor().await?;
+        Ok(kind)
     })
 }
 
@@ -392,6 +395,7 @@ impl Session<'_> {
     /// Returns `Ok` when this site has become the writer.
     async fn run(&self) -> Result<(), Failure> {
         let remote = self.find_source().await?;
+        remote.check_floor().await?;
         let copier = Copier {
             own: self,
             remote: &remote,

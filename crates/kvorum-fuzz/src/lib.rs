@@ -40,9 +40,6 @@ pub(crate) mod identity;
 #[path = "../included/message.rs"]
 mod message;
 #[allow(dead_code)]
-#[path = "../included/older.rs"]
-mod older;
-#[allow(dead_code)]
 #[path = "../included/refusals.rs"]
 mod refusals;
 #[allow(dead_code)]

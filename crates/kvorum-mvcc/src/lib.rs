@@ -20,6 +20,7 @@ pub mod deletion_size;
 mod events;
 pub mod exchange;
 mod features;
+pub mod floor;
 pub mod follow;
 pub mod inspect;
 mod join_tokens;

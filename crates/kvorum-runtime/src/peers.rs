@@ -23,7 +23,6 @@ pub(crate) mod lanes;
 mod late_voters;
 pub(crate) mod membership_check;
 mod message_metrics;
-pub(crate) mod older;
 pub(crate) mod outage_log;
 pub(crate) mod patience;
 pub(crate) mod questions;

@@ -12,8 +12,8 @@ use kvorum_api::core::site::Question;
 use kvorum_api::grpc::service::Service;
 use kvorum_api::replica::local::LocalState;
 use kvorum_api::rpc;
-use kvorum_mvcc::SITES;
 use kvorum_mvcc::site::{Call, Card, Feed, Order, Wish};
+use kvorum_mvcc::{SITES, floor};
 use kvorum_proto::STANDBY_LEVEL;
 use kvorum_proto::kvorum::v1::SiteBytes;
 use tokio::sync::mpsc;
@@ -152,13 +152,18 @@ async fn snapshot(core: &Core, request: Request<SiteBytes>) -> Result<ReceiverSt
     Ok(ReceiverStream::new(receiver))
 }
 
-/// The feature level of the calling standby. It must get no data of a higher level.
+/// The feature level of the calling standby's cluster. It must get no data of a higher level.
+///
+/// Fails if its binary is below the [`floor`]. Such a site may still [`call`], because it must be able to fence this one.
 fn announced_level(request: &Request<SiteBytes>) -> Result<u32, Status> {
-    // Version 0.4.0 announces nothing.
-    let Some(value) = request.metadata().get(STANDBY_LEVEL) else {
-        return Ok(SITES);
-    };
-    let level = value.to_str().ok().and_then(|text| text.parse::<u32>().ok());
+    let header = |name: &str| request.metadata().get(name)?.to_str().ok();
+    let version = header("user-agent").and_then(|agent| agent.strip_prefix("kvorum/"));
+    if version.is_some_and(floor::excludes_version) {
+        let why = floor::refusal("the standby");
+        return Err(Status::failed_precondition(format!("kvorum: {why}")));
+    }
+
+    let level = header(STANDBY_LEVEL).and_then(|text| text.parse::<u32>().ok());
     level.filter(|level| *level >= SITES).ok_or_else(malformed)
 }
 
@@ -184,7 +189,7 @@ fn feed(core: &Core) -> Result<Box<dyn Feed>, Status> {
 }
 
 fn feed_of(state: &dyn LocalState) -> Result<Box<dyn Feed>, Status> {
-    // The same code as from a version without this service.
+    // The same code as from etcd, so the standby copies this cluster through etcd's API.
     let feed = (state.cluster().feature_level >= SITES).then(|| state.feed());
     feed.ok_or_else(|| {
         Status::unimplemented(

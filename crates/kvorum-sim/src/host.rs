@@ -344,7 +344,10 @@ impl Host {
         } else {
             env.random.next()
         };
-        let feature_level = if self.is_upgraded { FEATURE_LEVEL } else { 1 };
+        let feature_level = match self.is_upgraded {
+            true => FEATURE_LEVEL,
+            false => kvorum_mvcc::floor::FLOOR.feature_level,
+        };
         let opened = if env.has_space_bug(SpaceBug::StartRollsBack) {
             StateMachine::open(store, machine_options(feature_level))
         } else {

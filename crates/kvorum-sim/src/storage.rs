@@ -418,7 +418,7 @@ impl Process {
             .apply
             .machine_mut()
             .set_reads_previous(self.id.is_multiple_of(2));
-        // The older version has no limit, and must reach the same digests, too.
+        // Members that are not upgraded yet run without a limit, and must reach the same digests, too.
         let is_limited = self.feature_level == kvorum_mvcc::FEATURE_LEVEL;
         if is_limited && !env.has_bug(Bug::ApplierUnlimited) {
             let limit = kvorum_mvcc::MemoryLimit::new(self.id, self.boot, crate::memory::APPLIER_BYTES);

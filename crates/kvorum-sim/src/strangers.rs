@@ -25,7 +25,7 @@ impl Env {
             member,
             incarnation: u128::from(self.random.next()) | 1,
             boot: self.random.next(),
-            feature_level: 1,
+            feature_level: kvorum_mvcc::FEATURE_LEVEL,
             name: format!("m{member}"),
             addresses: vec![address.clone()],
             ..Hello::default()

@@ -14,6 +14,7 @@ use kvorum_client::proto::EtcdError;
 use kvorum_client::proto::v1::SiteStatus;
 use kvorum_client::words::{BAD_ENDPOINT, NOT_CONNECTED, SPEAKS_TLS};
 use kvorum_client::{Bytes, Client, Code, Error, Pieces};
+use kvorum_mvcc::floor;
 use kvorum_mvcc::site::{Call, Card, Page, Wish};
 use kvorum_options::standby::StandbyOptions;
 
@@ -102,6 +103,12 @@ impl Dialer {
             }
         }
         answers
+    }
+
+    /// [`check_floor`] for the member in `--standby-of` that answers first.
+    pub async fn check_floor(&self) -> Result<(), String> {
+        let source = connect_with(&self.options, self.timeout).map_err(|error| error.to_string())?;
+        check_floor(&source.with_timeout(self.timeout)).await
     }
 
     /// The URLs in `--standby-of`.
@@ -302,6 +309,10 @@ fn is_tls_rejection(error: &Error) -> bool {
 }
 
 impl Member {
+    pub async fn check_floor(&self) -> Result<(), Failure> {
+        check_floor(&self.client).await.map_err(Failure::Trouble)
+    }
+
     async fn ask(&self, call: Call) -> Result<Card, Error> {
         let client = match call {
             Call::Rehearse(_) => self.client.with_timeout(REHEARSAL_TIMEOUT),
@@ -374,6 +385,16 @@ impl Remote for Member {
             take(piece).await?;
         }
         Ok(())
+    }
+}
+
+/// Fails if the source says that its binary is below the [`floor`].
+async fn check_floor(source: &Client) -> Result<(), String> {
+    match source.status().await {
+        Ok(status) if floor::excludes_version(&status.version) => {
+            Err(floor::refusal(&format!("the source's member {}", status.name)))
+        }
+        _ => Ok(()),
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_model::MemberRecord;
 use kvorum_model::shell;
-use kvorum_mvcc::ClusterState;
+use kvorum_mvcc::{ClusterState, floor};
 use kvorum_raft::MemberId;
 
 use super::hello::{Hello, PROTOCOL, Rejection, announcing};
@@ -146,6 +146,9 @@ impl Acquaintance {
         if id == 0 {
             return Ok(());
         }
+        if floor::excludes_level(hello.feature_level) {
+            return Err(Rejection::BelowFloor(hello.name.clone()));
+        }
         if (1..self.feature_level).contains(&hello.feature_level) {
             return Err(Rejection::TooOld {
                 member: id,
@@ -231,7 +234,7 @@ mod tests {
             member: id,
             incarnation,
             boot: 1,
-            feature_level: 1,
+            feature_level: floor::FLOOR.feature_level,
             name: format!("m{id}"),
             ..Hello::default()
         })
@@ -295,15 +298,33 @@ mod tests {
         let (a, mut b) = (member(1, 1), member(2, 2));
         b.judge(&a.hello(0)).unwrap();
         let cluster = ClusterState {
-            feature_level: 2,
+            feature_level: 11,
             ..ClusterState::default()
         };
         b.learn(&cluster);
         refused(b.judge(&a.hello(0)), "upgrade it");
         let mut hello = a.hello(0);
-        for level in [0, 2, 3] {
+        for level in [0, 11, 12] {
             hello.feature_level = level;
             b.judge(&hello).unwrap();
+        }
+    }
+
+    #[test]
+    fn a_binary_below_the_floor_is_refused_at_any_level_of_the_cluster() {
+        let (a, mut b) = (member(1, 1), member(2, 2));
+        let old = Hello {
+            feature_level: floor::FLOOR.feature_level - 1,
+            ..a.hello(2)
+        };
+        for feature_level in [1, old.feature_level, floor::FLOOR.feature_level] {
+            b.learn(&ClusterState {
+                feature_level,
+                ..ClusterState::default()
+            });
+            refused(b.judge(&old), "upgrade through 0.7.0, or stop all members first");
+            refused(b.judge_answer(&old), "m1 runs a kvorum before 0.7.0");
+            b.judge(&a.hello(2)).unwrap();
         }
     }
 

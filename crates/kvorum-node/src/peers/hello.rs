@@ -4,16 +4,13 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use kvorum_model::shell;
+use kvorum_mvcc::floor;
 use kvorum_raft::MemberId;
 
 use super::Verdict;
 
 /// The version of the peer protocol.
 pub const PROTOCOL: u32 = 1;
-/// How the refusal because of token or founders begins.
-pub const OTHER_CLUSTER: &str = "this is another cluster";
-/// What the refusal because of another history says after the name of who refuses.
-pub const OTHER_HISTORY: &str = "has committed other writes than the caller";
 
 /// What a member says of itself at the head of each connection, in both directions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -64,8 +61,6 @@ pub fn announcing(name: &str, addresses: &[String]) -> String {
 }
 
 /// Why a caller is not taken.
-///
-/// The text is part of the peer protocol: earlier versions send nothing else, and read what it says about them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Rejection {
     /// It speaks this other version of the protocol.
@@ -88,6 +83,8 @@ pub enum Rejection {
         /// Whom the caller expected.
         sought: MemberId,
     },
+    /// The binary of the member with this name is older than the [`floor`].
+    BelowFloor(String),
     /// Its version does not run what the cluster runs.
     TooOld {
         /// The caller.
@@ -158,11 +155,14 @@ impl fmt::Display for Rejection {
                 f,
                 "this is cluster {own:032x}, not {theirs:032x}: check addresses and data directories"
             ),
-            Rejection::OtherFounders => write!(f, "{OTHER_CLUSTER}: its token or initial members differ"),
+            Rejection::OtherFounders => {
+                write!(f, "this is another cluster: its token or initial members differ")
+            }
             Rejection::NotSought { own, name, sought } => write!(
                 f,
                 "this is member {own:016x} ({name}), not {sought:016x}: check the peer addresses"
             ),
+            Rejection::BelowFloor(name) => f.write_str(&floor::refusal(name)),
             Rejection::TooOld {
                 member,
                 name,
@@ -186,8 +186,8 @@ impl fmt::Display for Rejection {
             Rejection::Removed(member) => write!(f, "member {member:016x} was removed from the cluster"),
             Rejection::OtherHistory(own) => write!(
                 f,
-                "{own} {OTHER_HISTORY}, since a member came back from an old backup; the log of the one that stays without \
-                 a leader says what to do"
+                "{own} has committed other writes than the caller, since a member came back from an old backup; the log of the \
+                 one that stays without a leader says what to do"
             ),
             Rejection::NotAwaited { name, command } => write!(
                 f,

@@ -532,7 +532,7 @@ mod tests {
             member,
             incarnation: 1,
             boot,
-            feature_level: 1,
+            feature_level: kvorum_mvcc::FEATURE_LEVEL,
             name: format!("m{member}"),
             addresses: vec![address.to_owned()],
             ..Hello::default()

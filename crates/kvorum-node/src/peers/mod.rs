@@ -20,7 +20,7 @@ mod verdicts;
 pub use addresses::are_same_addresses;
 pub use bootstrap_refusals::BootstrapRefusals;
 pub use dialer::{Backoff, Dialer, PATIENCE};
-pub use hello::{Hello, OTHER_CLUSTER, OTHER_HISTORY, PROTOCOL, Rejection, announcing};
+pub use hello::{Hello, PROTOCOL, Rejection, announcing};
 pub use links::{Inquiry, Links, REMOVED_PEER_GRACE};
 pub use outages::{Failure, Leaderless};
 pub use transfers::Tries;

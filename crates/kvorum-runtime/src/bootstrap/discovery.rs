@@ -201,7 +201,7 @@ pub(super) async fn standing_of(
 ) -> Result<Standing, Status> {
     let question = |channel| unary(channel, "/kvorum.v1.PeerDiscovery/Survey", Request::new(request));
     let response: Response<SurveyResponse> = ask_once(calls, address, ANSWER_TIMEOUT, question).await?;
-    let (metadata, answer, _) = response.into_parts();
+    let answer = response.into_inner();
     // A stale name may lead to another member, whose answer must not count twice.
     if answer.name != name {
         return Err(Status::unavailable(format!(
@@ -209,7 +209,7 @@ pub(super) async fn standing_of(
             answer.name
         )));
     }
-    Ok(decode(answer, &metadata))
+    decode(answer)
 }
 
 /// Notes in the data directory that the cluster has removed this member, if its own log agrees. Otherwise a peer tells it at its next start.

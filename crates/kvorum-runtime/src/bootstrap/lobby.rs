@@ -137,7 +137,7 @@ impl Lobby<'_> {
                 if request.get_ref().is_forced {
                     desk.state().forced_elsewhere.renew();
                 }
-                Box::pin(async move { Ok(encode(desk.name.clone(), desk.standing())) })
+                Box::pin(async move { Ok(Response::new(encode(desk.name.clone(), desk.standing()))) })
             })
             .unary("Admit", |desk, _: Request<AdmitRequest>| {
                 Box::pin(async { Err::<Response<AdmitResponse>, _>(desk.refusal()) })

@@ -22,7 +22,6 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::ending::StartError;
 use crate::listeners::Listeners;
 use crate::peers::dial::{Calls, FRAME_BYTES_MAX, explained, reply_within, unary};
-use crate::peers::older;
 use crate::peers::questions::ask_all;
 use crate::peers::service::FrameStream;
 
@@ -128,7 +127,7 @@ impl PeerPort {
     /// Serves the peer port, with `more` services, until the server is dropped. The drop blocks.
     pub(crate) fn serve(&self, listeners: &Listeners, more: RoutesBuilder) -> Result<HttpServer, StartError> {
         let socket = listeners.peer_socket().map_err(StartError::other)?;
-        // Peers must find these services unimplemented, as in an older member. Only then do they go on to send the Hello that
+        // Peers must find these services unimplemented. Only then do they go on to send the Hello that
         // tells an emptied member of its cluster, and expect no part in the backup from it.
         let for_peers = more
             .service(self.methods())
@@ -196,16 +195,13 @@ impl PeerPort {
     }
 
     fn answer(&self, request: Request<IntroduceRequest>) -> Response<IntroduceResponse> {
-        let (headers, _, mut request) = request.into_parts();
-        older::complete_adoption(&mut request.adoption_report, &headers);
+        let request = request.into_inner();
         let mut reports = self.reports();
         if !request.adoption_report.is_empty() && reports.len() < MEMBERS_MAX {
             reports.insert(request.member_id, request.adoption_report);
         }
 
-        let mut response = Response::new(self.introduction().clone());
-        *response.metadata_mut() = older::adoption_headers(&response.get_ref().adoption_report);
-        response
+        Response::new(self.introduction().clone())
     }
 }
 
@@ -264,14 +260,9 @@ pub(crate) async fn introduce(calls: &Calls, address: &str, name: &str) -> Resul
 }
 
 async fn send(calls: &Calls, address: &str, request: IntroduceRequest) -> Result<IntroduceResponse, Status> {
-    let mut request = Request::new(request);
-    *request.metadata_mut() = older::adoption_headers(&request.get_ref().adoption_report);
-    let question = |channel| unary(channel, "/kvorum.v1.Peer/Introduce", request);
+    let question = |channel| unary(channel, "/kvorum.v1.Peer/Introduce", Request::new(request));
     let response: Response<IntroduceResponse> = ask_once(calls, address, ANSWER_TIMEOUT, question).await?;
-
-    let (headers, mut answer, _) = response.into_parts();
-    older::complete_adoption(&mut answer.adoption_report, &headers);
-    Ok(answer)
+    Ok(response.into_inner())
 }
 
 /// What runs at a peer address.

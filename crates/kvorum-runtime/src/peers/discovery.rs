@@ -66,10 +66,8 @@ impl Answers {
     }
 
     fn survey(&self, request: Request<SurveyRequest>) -> Result<Response<SurveyResponse>, Status> {
-        Ok(encode(
-            self.identity.name.clone(),
-            self.standing(request.get_ref().member_id)?,
-        ))
+        let standing = self.standing(request.get_ref().member_id)?;
+        Ok(Response::new(encode(self.identity.name.clone(), standing)))
     }
 
     /// Needs no user: whoever may use the peer port can act as a member.

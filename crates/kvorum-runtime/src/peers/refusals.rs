@@ -10,10 +10,8 @@ use kvorum_proto::REASON;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 
-use super::older;
-
-/// Metadata key for the rejecting member's cluster UUID. Send it only on a cluster mismatch: receivers, including
-/// earlier versions, read any rejection with this key as a mismatch.
+/// Metadata key for the rejecting member's cluster UUID. Send it only on a cluster mismatch: receivers
+/// read any rejection with this key as a mismatch.
 const CLUSTER_UUID: &str = "kvorum-cluster-uuid-bin";
 /// Metadata key for the ID of the rejecting member.
 const MEMBER_ID: &str = "kvorum-member-id-bin";
@@ -55,7 +53,7 @@ impl Ground {
     /// What a refusal says about the member `own`. One that is about another member counts as [`Ground::Other`].
     pub(crate) fn against(own: u64, refusal: &Status) -> Ground {
         let Some(sent) = refusal.metadata().get(REASON) else {
-            return older::ground(refusal, own);
+            return Ground::Other;
         };
         [
             Ground::Removed(own),
@@ -98,7 +96,7 @@ pub(crate) fn explain(refusal: &Status, own: u64, spelling: &Spelling) -> String
 /// Encodes a rejection as a gRPC status. `own` is this member's ID.
 pub(crate) fn refusal(rejection: &Rejection, own: u64) -> Status {
     let ground = Ground::of(rejection);
-    let text = older::rejection_text(ground, with_advice(rejection, &Spelling::Kvorum));
+    let text = with_advice(rejection, &Spelling::Kvorum);
     let mut refusal = match rejection {
         Rejection::Removed(_) => Status::permission_denied(text),
         Rejection::NotAwaited { .. } => Status::not_found(text),
@@ -190,18 +188,10 @@ mod tests {
         let forbidden =
             Status::permission_denied("grpc-status header missing, mapped from HTTP status code 403");
         assert_eq!(parse_refusal(&forbidden, "h:1", OWN), None);
-        let from_5153b51 = Status::permission_denied(
-            "member 00000000000000a1 was removed from the cluster; start it anew with an empty directory as a new member",
-        );
-        let responder = Responder::Address("h:1".to_owned());
-        assert_eq!(
-            parse_refusal(&from_5153b51, "h:1", OWN),
-            Some((responder, Verdict::Removed))
-        );
     }
 
     #[test]
-    fn a_reworded_rejection_means_the_same_to_members_of_all_versions() {
+    fn a_reworded_rejection_means_the_same() {
         for rejection in [
             Rejection::Removed(OWN),
             lost_data(OWN),
@@ -210,11 +200,7 @@ mod tests {
         ] {
             let (ground, sent) = (Ground::of(&rejection), refusal(&rejection, 7));
             let only_code = Status::with_metadata(sent.code(), "new words", sent.metadata().clone());
-            let only_text = Status::new(sent.code(), older::rejection_text(ground, "new words".to_owned()));
-            assert_eq!(
-                [only_code, only_text].map(|status| Ground::against(OWN, &status)),
-                [ground; 2]
-            );
+            assert_eq!(Ground::against(OWN, &only_code), ground);
         }
     }
 

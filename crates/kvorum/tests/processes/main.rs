@@ -27,6 +27,7 @@ mod discovery;
 mod doctor;
 mod etcd_place;
 mod failover;
+mod floor;
 mod forbidding;
 mod handshakes;
 mod history;

@@ -12,13 +12,16 @@ use crate::program::{Ran, command, eventually, run};
 /// A version of the encoding that no kvorum writes yet.
 const NEWER: u8 = 200;
 
-/// The mark of a member's log: its identity without the names, see `docs/design/log-format.md`.
-fn log_mark(member: &Member) -> Vec<u8> {
+/// The number in the line of a member's identity that begins with `key`.
+pub fn identity_number(member: &Member, key: &str) -> u128 {
     let identity = fs::read_to_string(member.data_dir.join("identity")).unwrap();
-    let value = |key: &str| {
-        let line = identity.lines().find_map(|line| line.strip_prefix(key));
-        u128::from_str_radix(line.unwrap().trim(), 16).unwrap()
-    };
+    let line = identity.lines().find_map(|line| line.strip_prefix(key));
+    u128::from_str_radix(line.unwrap().trim(), 16).unwrap()
+}
+
+/// The mark of a member's log: its identity without the names, see `docs/design/log-format.md`.
+pub fn log_mark(member: &Member) -> Vec<u8> {
+    let value = |key| identity_number(member, key);
     let mut mark = value("token-hash ").to_le_bytes().to_vec();
     mark.extend((value("member ") as u64).to_le_bytes());
     mark.extend(value("incarnation ").to_le_bytes());

@@ -12,6 +12,8 @@
 //! From 0.7.0 on, `etcd` holds the directory and an export of a member with etcd's flags, whose data is in `member/kvorum`.
 //! `tools/release/fixtures` writes all of these.
 
+mod stopped_cluster;
+
 use std::path::{Path, PathBuf};
 
 use crate::cluster::{Cluster, Member, turn};

@@ -47,7 +47,7 @@ pub(super) struct Heritage {
     pub(super) addresses: Vec<String>,
 }
 
-/// A member's [`Evidence`] beyond its standing. It is attached to its introductions, where version 0.3.0 ignores it.
+/// A member's [`Evidence`] beyond its standing. It is attached to its introductions.
 #[derive(Clone, Message)]
 pub(super) struct Report {
     #[prost(uint64, tag = "1")]

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use kvorum_mvcc::floor;
 use kvorum_node::adoption::{Choice, Evidence, Span};
 use kvorum_proto::kvorum::v1::IntroduceResponse;
 use prost::Message;
@@ -58,7 +59,7 @@ impl Survey {
         report.cluster_id = self.cluster_id;
         report.addresses = self.own_addresses.clone();
         report.data_bytes = data_bytes;
-        // First, because a standing without a report is that of a version that does not compare.
+        // First, because a standing without a report is that of a binary below the floor.
         self.service.announce_report(report.encode_to_vec().into());
         let adoption = message::encode(self.cluster_id, &own.standing);
         self.service.identify(self.cluster_id, own.id(), Some(adoption));
@@ -88,6 +89,11 @@ impl Survey {
                             .push(format!("{address} runs kvorum with other data"));
                         continue;
                     };
+                    // Only a member that has finished the migration has no report.
+                    if answer.adoption_report.is_empty() && !adoption.is_founder {
+                        round.absent.push(floor::refusal(&address));
+                        continue;
+                    }
                     let mut peer = Evidence::new(message::decode(&adoption), &own.committed);
                     self.check_welcome(own, &peer, &answer)?;
                     if adoption.is_founder && answer.has_leader {

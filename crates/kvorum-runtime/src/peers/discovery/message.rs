@@ -1,19 +1,17 @@
 //! Conversion of a [`Standing`] to and from the answer to a survey.
 
+use kvorum_mvcc::floor;
 use kvorum_node::discovery::{Content, Holding, Standing};
 use kvorum_proto::kvorum::v1::{self as wire, SurveyResponse};
 use kvorum_raft::LogId;
-use tonic::Response;
-use tonic::metadata::MetadataMap;
-
-use crate::peers::older;
+use tonic::Status;
 
 /// A number of 16 bytes; 0 for any other length.
 pub(crate) fn number(bytes: &[u8]) -> u128 {
     bytes.try_into().map_or(0, u128::from_be_bytes)
 }
 
-pub(crate) fn encode(name: String, standing: Standing) -> Response<SurveyResponse> {
+pub(crate) fn encode(name: String, standing: Standing) -> SurveyResponse {
     let (holding, uuid) = match standing.holding {
         Holding::Nothing => (wire::Holding::Nothing, 0),
         Holding::Memory => (wire::Holding::Memory, 0),
@@ -23,7 +21,7 @@ pub(crate) fn encode(name: String, standing: Standing) -> Response<SurveyRespons
     };
     let ordinal = |voter: &Option<usize>| voter.map_or(-1, |ordinal| ordinal as i64);
 
-    let mut response = Response::new(SurveyResponse {
+    SurveyResponse {
         name,
         cluster_token: standing.token,
         wanted: standing.wanted,
@@ -44,13 +42,15 @@ pub(crate) fn encode(name: String, standing: Standing) -> Response<SurveyRespons
         }),
         voters: standing.voters.iter().map(ordinal).collect(),
         replaces: standing.replaces.to_be_bytes().to_vec().into(),
-    });
-    *response.metadata_mut() = older::survey_headers(response.get_ref());
-    response
+    }
 }
 
-pub(crate) fn decode(mut answer: SurveyResponse, metadata: &MetadataMap) -> Standing {
-    older::complete_survey(&mut answer, metadata);
+/// # Errors
+/// The answer lacks a field that every binary from the [`floor`] on sends.
+pub(crate) fn decode(answer: SurveyResponse) -> Result<Standing, Status> {
+    if answer.replaces.is_empty() {
+        return Err(Status::failed_precondition(floor::refusal(&answer.name)));
+    }
 
     let (mut standing, uuid) = (Standing::default(), number(&answer.cluster_uuid));
     standing.holding = match wire::Holding::try_from(answer.holding) {
@@ -81,7 +81,7 @@ pub(crate) fn decode(mut answer: SurveyResponse, metadata: &MetadataMap) -> Stan
         .into_iter()
         .map(|voter| usize::try_from(voter).ok())
         .collect();
-    standing
+    Ok(standing)
 }
 
 #[cfg(test)]
@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fields_and_headers_each_carry_the_whole_standing() {
+    fn a_standing_survives_its_way() {
         let mut standing = Standing {
             voters: vec![Some(0), None, Some(2)],
             replaces: (5 << 64) + 6,
@@ -97,19 +97,19 @@ mod tests {
         };
         let content = standing.content.insert(Content::default());
         (content.has_state, content.revision, content.last) = (true, 7, LogId { term: 8, index: 9 });
-        let (headers, answer, _) = encode("a".to_owned(), standing.clone()).into_parts();
-        assert_eq!(decode(answer.clone(), &MetadataMap::new()), standing);
+        assert_eq!(
+            decode(encode("a".to_owned(), standing.clone())).ok(),
+            Some(standing)
+        );
+    }
 
-        let sent = ["kvorum-content", "kvorum-voters", "kvorum-replaces"]
-            .map(|key| headers.get(key).unwrap().to_str().unwrap());
-        assert_eq!(sent, ["1,7,8,9", "0,-,2", "5,6"]);
-        let of_older = SurveyResponse {
-            content: None,
-            voters: Vec::new(),
+    #[test]
+    fn the_answer_of_a_binary_below_the_floor_does_not_count() {
+        let answer = SurveyResponse {
             replaces: Default::default(),
-            has_set_aside: false,
-            ..answer
+            ..encode("a".to_owned(), Standing::default())
         };
-        assert_eq!(decode(of_older, &headers), standing);
+        let refusal = decode(answer).map_err(|status| status.message().to_owned());
+        assert_eq!(refusal, Err(floor::refusal("a")));
     }
 }
