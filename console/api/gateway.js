@@ -1,16 +1,12 @@
 // Calls to the JSON gateway of whichever member can answer them.
 
 import { hasNoLeader, leadership, members } from "./cluster.js";
-import { CallError, call, failureOf, isStatusToken } from "./member.js";
+import { CallError, call, isStatusToken } from "./member.js";
 import { decode } from "./messages.js";
 import { endpoints, isReadOnly, state, update, writesGoElsewhere } from "./state.js";
 
 /** @type {Set<{ base: string, controller: AbortController }>} */
 const runningReads = new Set();
-/** @type {Map<string, number>} By base and path: until when the member is taken to lack that call of kvorum's own. */
-const olderUntil = new Map();
-/** How long, in ms. The member may be upgraded while the page is open. */
-const OLDER_FOR = 30000;
 /** If no member answers, the failure that tells most is reported. */
 const TELLING = ["unreachable", "unsupported", "login", "unavailable"];
 
@@ -47,19 +43,12 @@ export function abandonReads(base) {
  * @param {AbortSignal} [signal]
  */
 async function callOne(base, path, options, signal) {
-  const id = `${base} ${path}`;
-  if ((olderUntil.get(id) ?? 0) > Date.now()) throw new CallError("unsupported", "the member is too old");
   const read = { base, controller: new AbortController() };
   const cancel = () => read.controller.abort();
   if (!options.isWrite) runningReads.add(read);
   signal?.addEventListener("abort", cancel);
   try {
     return await call(base, `/v3/${path}`, { ...options, controller: read.controller });
-  } catch (error) {
-    if (path.startsWith("kvorum/") && error instanceof CallError && error.failure === "unsupported") {
-      olderUntil.set(id, Date.now() + OLDER_FOR);
-    }
-    throw error;
   } finally {
     runningReads.delete(read);
     signal?.removeEventListener("abort", cancel);
@@ -128,13 +117,9 @@ export async function read(path, json, shape, signal, metadata) {
  */
 export async function authenticate(name, password) {
   const path = "auth/authenticate";
-  const plain = { json: { name, password }, headers: DEADLINE, session: null };
-  const options = { ...plain, headers: { ...DEADLINE, "Grpc-Metadata-Kvorum-Status-Login": "true" } };
-  const first = await callAny(path, options).catch((error) => {
-    // Members of 0.3.0 do not let other members' pages send that header.
-    if (failureOf(error) !== "unreachable") throw error;
-    return callAny(path, plain);
-  });
+  const headers = { ...DEADLINE, "Grpc-Metadata-Kvorum-Status-Login": "true" };
+  const options = { json: { name, password }, headers, session: null };
+  const first = await callAny(path, options);
   const running = candidates().filter((base) => state.probes.get(base)?.error?.failure !== "unreachable");
   if (!isStatusToken(first.token) || running.length < 2) return String(first.token);
   // That member may only be cut off from the others.

@@ -3,7 +3,7 @@
 import { time } from "../lib/format.js";
 import { read, write } from "./gateway.js";
 import { failureOf } from "./member.js";
-import { Changes, Checkup, Moment, Undo, Versions } from "./messages.js";
+import { Changes, Moment, Undo, Versions } from "./messages.js";
 
 /**
  * @typedef {typeof import("./messages.js").Version} Version
@@ -157,18 +157,6 @@ export const isLeased = (version) => Boolean(Number(version?.lease));
 export function actionOf({ difference: { before, after } }) {
   if (!before || before.deleted) return "delete";
   return after && !after.deleted ? "revert" : "restore";
-}
-
-/**
- * Fails if a member would revert keys with a live lease unasked. Any member may get the writes of an undo.
- * @param {AbortSignal} signal
- */
-export async function checkMembersKeepLeased(signal) {
-  const { members } = await read("kvorum/checkup", {}, Checkup, signal);
-  const old = members.find(({ status }) => status?.version.startsWith("0.3."));
-  if (!old) return;
-  throw new Error(`some of the keys have a live lease, and member ${old.member.name} runs kvorum 0.3.0, which would ` +
-    "revert them too; upgrade it, or choose a smaller folder");
 }
 
 /**

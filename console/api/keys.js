@@ -2,7 +2,6 @@
 
 import { prefixEnd } from "../lib/bytes.js";
 import { read, write } from "./gateway.js";
-import { failureOf } from "./member.js";
 import { Lease, List, Range, Txn, Usage } from "./messages.js";
 
 /**
@@ -72,38 +71,6 @@ export async function countKeys(prefix, signal) {
 export const grantLease = async (seconds) => (await write("lease/grant", { TTL: seconds }, Lease)).ID;
 
 /**
- * A page of children from plain ranges, for members without the List call. It has no sizes, and counts are
- * lower bounds.
- *
- * @param {string} prefix
- * @param {string} start
- * @param {number} limit
- * @param {AbortSignal} signal
- * @returns {Promise<typeof List>}
- */
-async function listByRange(prefix, start, limit, signal) {
-  /** @type {Child[]} */
-  const children = [];
-  const page = { revision: 0, children, next: start, keys: 0, is_restricted: false, is_partial: false };
-  for (let calls = 0; calls < 20 && children.length < limit; calls++) {
-    const request = { ...rangeOf(prefix, page.next), keys_only: true, limit: limit - children.length };
-    const { kvs, more, count } = await read("kv/range", request, Range, signal);
-    page.keys ||= count;
-    for (const { key, mod_revision, lease } of kvs) {
-      const end = key.indexOf("/", prefix.length) + 1;
-      const [path, last] = [end ? key.slice(0, end) : key, children.at(-1)];
-      if (last?.path === path) last.keys += 1;
-      else children.push({ path, is_folder: end > 0, keys: 1, value_bytes: NaN, mod_revision, lease });
-    }
-    const last = children.at(-1);
-    if (!more || !last) return { ...page, next: "" };
-    page.is_partial ||= last.is_folder;
-    page.next = last.is_folder ? prefixEnd(last.path) : `${last.path}\0`;
-  }
-  return page;
-}
-
-/**
  * @param {string} prefix
  * @param {number} limit
  * @param {AbortSignal} signal
@@ -120,10 +87,7 @@ export const usage = (prefix, limit, signal) => read("kvorum/usage", { prefix: b
  */
 export async function listFolder(prefix, start, limit, signal) {
   const request = { prefix: btoa(prefix), start: btoa(start), limit };
-  const page = await read("kvorum/list", request, List, signal).catch((error) => {
-    if (failureOf(error) !== "unsupported") throw error;
-    return listByRange(prefix, start, limit, signal);
-  });
+  const page = await read("kvorum/list", request, List, signal);
   // The names are useful without the sizes.
   const hasFolders = page.children.some((child) => child.is_folder);
   // Usage lists the largest children, also those that have only history.

@@ -124,22 +124,6 @@ def test_read_only_console_offers_no_write(blank, store):
         assert blank.texts("[data-member=n0] button") == ["Get"]
 
 
-def check_page_without_inspect(page, store):
-    store.put({"old/a/1": "1", "old/a/2": "2", "old/b": "3"})
-    page.sees("The members cannot show findings")
-    page.wait("the roles", lambda: sorted(page.column("Members", 1)) == ["follower", "follower", "leader"])
-    page.wait("the version", lambda: page.column("Members", 3)[0].startswith("0."))
-    page.go("keys", path="old/")
-    page.wait("the folder", lambda: [(row[0], row[2]) for row in page.rows("Contents")] == [("a/", "2"), ("b", "")])
-    page.click("b", ".detail")
-    page.click("Edit")
-    page.fill(value="4")
-    page.click("Save")
-    page.sees("4", ".detail .code")
-    page.click("History")
-    page.sees("They run an older version")
-
-
 def check_page_with_undo(page, store):
     good = store.put({"old/b": "3"})
     page.wait("the roles", lambda: sorted(page.column("Members", 1)) == ["follower", "follower", "leader"])
@@ -158,21 +142,18 @@ def check_page_with_undo(page, store):
 
 
 def test_members_of_the_last_release_are_shown_and_their_keys_edited(blank, store, tmp_path):
-    """Without the program of a release, the browser answers the Inspect calls as 0.2.0 would."""
-    if released := os.environ.get("KVORUM_RELEASED"):
-        with (
-            Store(released, str(tmp_path)) as old,
-            served("ui", "--listen", "127.0.0.1:0", "--endpoints", old.endpoints()) as url,
-        ):
-            blank.open(url)
-            check_page_with_undo(blank, old)
+    """Without the program of a release, the members are of this version."""
+    released = os.environ.get("KVORUM_RELEASED")
+    if not released:
+        blank.open(store.url())
+        check_page_with_undo(blank, store)
         return
-    blank.open(store.url())
-    blank.run(
-        """const send = fetch;
-        window.fetch = (url, options) => send(url.replace('/v3/kvorum/', '/v3/unknown/'), options);"""
-    )
-    check_page_without_inspect(blank, store)
+    with (
+        Store(released, str(tmp_path)) as old,
+        served("ui", "--listen", "127.0.0.1:0", "--endpoints", old.endpoints()) as url,
+    ):
+        blank.open(url)
+        check_page_with_undo(blank, old)
 
 
 def test_foreign_page_cannot_call_through_kvorum_ui(store, ui):

@@ -69,7 +69,7 @@ export function unavailable(error, what) {
       return empty(
         "info",
         `The members cannot show ${what}`,
-        "They run an older version, or their JSON gateway is disabled.",
+        "Their JSON gateway is disabled.",
       );
     case "unreachable":
       return empty("bad", `Cannot load ${what}`, "No member answers. The page keeps trying.");

@@ -1,6 +1,6 @@
 // Takes the keys below a prefix back to an earlier moment: first the plan, then the writes.
 
-import { actionOf, checkMembersKeepLeased, describeMoment, momentOf, undo } from "../../api/history.js";
+import { actionOf, describeMoment, momentOf, undo } from "../../api/history.js";
 import { isReadOnly, refreshes, writesGoElsewhere } from "../../api/state.js";
 import { fromText, toText } from "../../lib/bytes.js";
 import { count, plural } from "../../lib/format.js";
@@ -196,7 +196,6 @@ export class Undo extends Component {
       const job = { prefix: path, to: first.revision, until: last?.revision ?? 0, includeLeased };
       const planning = undo("plan", job, signal, (sofar) => this.setState({ found: totalOf(sofar) }));
       const plan = await planning.finally(() => this.setState({ found: 0 }));
-      if (plan.hasLeased && !includeLeased) await checkMembersKeepLeased(signal);
       return { first, last, job, plan };
     };
     return html`

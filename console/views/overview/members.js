@@ -37,8 +37,7 @@ export function lagOf(member, all) {
 export function troubleOf({ probe, report, metrics }) {
   if (probe?.error?.failure === "login") return "does not accept this login";
   if (!metrics) return probe?.error ? `${probe.error.message}, for ${duration(Date.now() - (probe.since ?? 0))}` : "";
-  if (report?.reach === "UNREACHABLE") return "other members cannot reach it";
-  return report?.reach === "OLDER_VERSION" ? "runs an older version without reports" : "";
+  return report?.reach === "UNREACHABLE" ? "other members cannot reach it" : "";
 }
 
 /**

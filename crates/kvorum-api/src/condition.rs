@@ -4,7 +4,7 @@
 //! Roles, such as learner and standby, and the limits of single requests are no conditions.
 
 mod finding;
-mod older;
+mod lines;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -21,7 +21,7 @@ use kvorum_proto::kvorum::v1::finding::Severity;
 use kvorum_proto::kvorum::v1::{MemberCondition, MemberReport, StatusResponse};
 
 pub use self::finding::detail_about;
-pub use self::older::backup_error;
+pub use self::lines::backup_error;
 pub use self::table::Condition;
 
 /// A way to ask a member whether it is well. `/livez` is none of them, because a restart ends no condition.
@@ -129,7 +129,7 @@ pub struct Present {
 
 impl fmt::Display for Present {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}{}", older::opening(self.condition), self.detail)
+        write!(f, "{}{}", lines::opening(self.condition), self.detail)
     }
 }
 
@@ -150,9 +150,9 @@ impl Occasion {
 }
 
 impl Present {
-    /// Adds this to a status, for readers of all versions.
+    /// Adds this to a status.
     pub fn add_to(self, status: &mut StatusResponse, occasion: Occasion) {
-        if older::is_error(self.condition, occasion) {
+        if lines::is_error(self.condition, occasion) {
             status.errors.push(self.to_string());
         }
         status.conditions.push(MemberCondition {
@@ -162,11 +162,8 @@ impl Present {
     }
 }
 
-/// The conditions in the status of a member of any version.
+/// The conditions in the status of a member.
 pub fn reported(status: &StatusResponse) -> Vec<Present> {
-    if status.conditions.is_empty() {
-        return older::of_status(status);
-    }
     let decode = |sent: &MemberCondition| {
         let known = Condition::all().find(|condition| condition.row().name == sent.name);
         known.unwrap_or(Condition::Other).with(&sent.detail)
@@ -176,14 +173,7 @@ pub fn reported(status: &StatusResponse) -> Vec<Present> {
 
 /// The conditions in a member's part of a checkup.
 pub fn in_report(report: &MemberReport) -> Vec<Present> {
-    let Some(status) = &report.status else {
-        return Vec::new();
-    };
-    let mut all = reported(status);
-    if status.conditions.is_empty() {
-        all.extend(report.backup.as_ref().and_then(older::of_backup));
-    }
-    all
+    report.status.as_ref().map(reported).unwrap_or_default()
 }
 
 /// Adds the metrics of all conditions.

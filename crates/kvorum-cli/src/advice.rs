@@ -93,10 +93,6 @@ pub fn text_at(text: &str, endpoints: &[String]) -> String {
 }
 
 fn with_commands(text: &str, command: impl Fn(&str) -> String) -> String {
-    if older::is_for_another_site(text) {
-        return text.to_owned();
-    }
-
     let opening = format!("`{PROGRAM} ");
     let (mut rendered, mut rest) = (String::new(), text);
     while let Some(at) = rest.find(&opening)
@@ -146,15 +142,6 @@ pub(crate) fn has_option(command: &clap::Command, long: &str) -> bool {
         .any(|option| option.get_long() == Some(long))
 }
 
-mod older {
-    /// Members of 0.4.0 say only in words that a command is meant for another site.
-    pub(super) fn is_for_another_site(text: &str) -> bool {
-        ["`kvorum standby yield`", "`kvorum promote` there"]
-            .iter()
-            .any(|words| text.contains(words))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use clap::{Arg, Command};
@@ -183,7 +170,6 @@ mod tests {
         for unchanged in [
             "`kvorum restore DIR`, `kvorum member`, `iostat -x 1`",
             "`kvorum promote --help`, `kvorum promote --endpoints STANDBY`",
-            "run `kvorum promote` there",
             "`kvorum promote",
         ] {
             assert_eq!(text(unchanged), unchanged);

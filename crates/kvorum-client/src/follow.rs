@@ -14,7 +14,7 @@ impl Client {
     }
 
     /// Lets a standby compare HashKV with etcd, and check what else a promotion needs. The preferred server must be the leader. etcd
-    /// applies no write while it hashes, and the call takes at least as long. Version 0.3.0 only returns its status.
+    /// applies no write while it hashes, and the call takes at least as long.
     ///
     /// # Errors
     /// [`Error::Rejected`] if the hashes differ, or a promotion would be refused.

@@ -73,7 +73,7 @@ impl Inspect {
     }
 
     /// Whether an undo also deletes and overwrites keys that have a live lease now, such as held locks. Otherwise their
-    /// steps have the verdict `Unspecified`, and a lease in `after`. Members of version 0.3.0 always include them.
+    /// steps have the verdict `Unspecified`, and a lease in `after`.
     #[must_use]
     pub fn include_leased(mut self, include: bool) -> Self {
         self.undo_flag = include.then_some("kvorum-include-leased");
@@ -93,11 +93,11 @@ impl Inspect {
     pub async fn undo(&self, request: v1::UndoRequest) -> Result<v1::UndoResponse, Error> {
         let call = Call::new("/kvorum.v1.Inspect/Undo", request).flag(self.undo_flag);
         let send = || async { answer(self.client.write_idempotent_call(&call).await?) };
-        self.client.at_a_server_since("0.3.0", send).await
+        self.client.at_a_kvorum(send).await
     }
 
     /// Like [`Client::txn`], for a transaction that gives one key an old value back: one comparison of its `mod_revision`, and one
-    /// write. The limit on requests applies to the write alone, so any stored value fits, except on members of version 0.3.0.
+    /// write. The limit on requests applies to the write alone, so any stored value fits.
     pub async fn revert(&self, request: etcd::TxnRequest) -> Result<etcd::TxnResponse, Error> {
         let call = Call::new("/etcdserverpb.KV/Txn", request).flag(Some("kvorum-revert"));
         answer(self.client.write_in_session(&call).await?)
@@ -108,7 +108,7 @@ impl Inspect {
         self.read("/kvorum.v1.Inspect/Permits", request).await
     }
 
-    /// How a user can log in; `None` if the server is older than 0.6.0. It is internal to kvorum.
+    /// How a user can log in; `None` if the server is etcd. It is internal to kvorum.
     #[doc(hidden)]
     pub async fn login(&self, user: &str) -> Result<Option<v1::Login>, Error> {
         let request = v1::PermitsRequest {
@@ -147,19 +147,13 @@ impl Inspect {
         request: impl Message + 'static,
     ) -> Result<A, Error> {
         let call = Call::new(path, request).local(self.is_local).flag(self.undo_flag);
-        self.client
-            .at_a_server_since("0.3.0", || self.client.read_call(&call))
-            .await
+        self.client.at_a_kvorum(|| self.client.read_call(&call)).await
     }
 }
 
 impl Client {
-    /// During an upgrade only some members have a new service. The client moves to the next endpoint after `Unimplemented`.
-    pub(crate) async fn at_a_server_since<A, F>(
-        &self,
-        version: &str,
-        send: impl Fn() -> F,
-    ) -> Result<A, Error>
+    /// The endpoints may include etcd, which lacks kvorum's own services. The client moves to the next endpoint after `Unimplemented`.
+    pub(crate) async fn at_a_kvorum<A, F>(&self, send: impl Fn() -> F) -> Result<A, Error>
     where
         F: Future<Output = Result<A, Error>>,
     {
@@ -172,8 +166,7 @@ impl Client {
             }
         }
         let message = format!(
-            "only etcd or an older version of kvorum answers at {}; this needs a member that runs kvorum {version} or \
-             newer",
+            "only etcd or a kvorum before 0.7.0 answers at {}; this needs a member of kvorum",
             self.endpoints().join(", ")
         );
         Err(Error::Rejected { code, message })

@@ -1,4 +1,4 @@
-//! The settings that all members of a cluster share. Members of version 0.3.0 and older do not have these methods.
+//! The settings that all members of a cluster share.
 
 use crate::proto::v1::{GetSettingsRequest, SetSettingsRequest, SettingsResponse};
 use crate::{Client, Error};
@@ -10,7 +10,7 @@ impl Client {
     /// See [`Error`].
     pub async fn settings(&self) -> Result<SettingsResponse, Error> {
         let send = || self.read("/kvorum.v1.Settings/Get", GetSettingsRequest {});
-        self.at_a_server_since("0.4.0", send).await
+        self.at_a_kvorum(send).await
     }
 
     /// Changes the values that the request has.
@@ -20,6 +20,6 @@ impl Client {
     /// not finished. The call may be repeated.
     pub async fn set_settings(&self, request: SetSettingsRequest) -> Result<SettingsResponse, Error> {
         let send = || self.admin("/kvorum.v1.Settings/Set", request);
-        self.at_a_server_since("0.4.0", send).await
+        self.at_a_kvorum(send).await
     }
 }

@@ -1,4 +1,4 @@
-//! Sites: clusters with the same store, of which one takes the writes. Members of version 0.3.0 and older do not have these methods.
+//! Sites: clusters with the same store, of which one takes the writes.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ impl Client {
     /// See [`Error`].
     pub async fn site_status(&self) -> Result<SiteStatus, Error> {
         let send = || self.read("/kvorum.v1.Site/Status", SiteStatusRequest {});
-        self.at_a_server_since("0.4.0", send).await
+        self.at_a_kvorum(send).await
     }
 
     /// Forces a switch, or repairs what one has left. [`Client::follow_promote`] begins a planned switch.
@@ -43,7 +43,7 @@ impl Client {
         let flag = ignores_rejection.then_some("kvorum-ignore-rejection");
         let call = Call::new("/kvorum.v1.Site/Change", request).flag(flag);
         let send = || self.admin_call(&call);
-        self.at_a_server_since("0.4.0", send).await
+        self.at_a_kvorum(send).await
     }
 
     /// `Replication/Call`, for kvorum's own members.

@@ -85,13 +85,13 @@ impl Client {
     /// Like [`Client::snapshot`], but in etcd's format, which `etcdutl` restores.
     ///
     /// # Errors
-    /// Also [`Error::Protocol`] if the server is too old for that format.
+    /// See [`Client::snapshot`].
     pub async fn etcd_snapshot(&self, out: &mut impl Write) -> Result<u64, Error> {
         Ok(self.save_snapshot(SnapshotFormat::Etcd, out).await?.bytes)
     }
 
-    /// Like [`Client::snapshot`], but in the format that clients of etcd get. That is etcd's, unless the cluster can still go
-    /// back to kvorum 0.2.0.
+    /// Like [`Client::snapshot`], but in the format that clients of etcd get. That is etcd's, unless the cluster's feature level is
+    /// below 5.
     ///
     /// # Errors
     /// See [`Client::snapshot`].
@@ -209,10 +209,6 @@ impl Client {
             let message = stream.message().await;
             let message = message.map_err(|status| unavailable(describe(&status)))?;
             let message = message.ok_or_else(|| Error::Protocol("the snapshot is incomplete".to_owned()))?;
-            if bytes == 0 && format == Some("etcd") && message.blob.starts_with(b"kvS") {
-                let why = "the member cannot write etcd's format before version 0.3.0; upgrade it";
-                return Err(Error::Protocol(why.to_owned()));
-            }
             out.write_all(&message.blob)
                 .map_err(|error| Error::Config(format!("cannot write the snapshot: {error}")))?;
             bytes += message.blob.len() as u64;

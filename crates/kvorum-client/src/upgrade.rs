@@ -1,4 +1,4 @@
-//! The upgrade of a cluster to a newer feature level. Members of version 0.2.0 and older do not have these methods.
+//! The upgrade of a cluster to a newer feature level.
 
 use crate::proto::v1::{UpgradeRequest, UpgradeResponse};
 use crate::{Client, Error};

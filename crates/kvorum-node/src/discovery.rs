@@ -63,7 +63,7 @@ pub struct Standing {
     /// Whether it has waited for [`Obstacle::OtherCluster`] since it last ran. That cluster may have succeeded its own, so a pause
     /// of that cluster must not bring its own back. Only the member itself needs this.
     pub has_met_other: bool,
-    /// How far its data has come. `None` if it has none, has not read it yet, or runs version 0.3.
+    /// How far its data has come. `None` if it has none, or has not read it yet.
     pub content: Option<Content>,
     /// The voters of its latest configuration, each with its ordinal if that is known. Empty unless it runs.
     pub voters: Vec<Option<usize>>,

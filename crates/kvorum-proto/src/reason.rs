@@ -1,6 +1,6 @@
 //! The reasons of the refusals that kvorum has invented, and on which a caller acts. etcd's own are in [`crate::EtcdError`].
 
-mod older;
+mod words;
 
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};

@@ -14,7 +14,7 @@ use crate::Outcome;
 pub const EXPECTATION: &str = "kvorum-expected-site";
 /// The trailer with a [`SiteClaim`].
 const CLAIM: &str = "kvorum-site-claim";
-/// The trailer with [`SiteClaim::addresses`]. Version 0.5.0 neither sends nor reads it.
+/// The trailer with [`SiteClaim::addresses`].
 const ADDRESSES: &str = "kvorum-site-addresses";
 /// A claim lists no more addresses, because proxies limit the size of trailers.
 const ADDRESSES_MAX: usize = 64;
@@ -34,8 +34,6 @@ pub enum Expectation {
     Primary(u64),
     /// Any site but a primary.
     NoPrimary,
-    /// A standby with at least this number of members. Only clients of version 0.5.0 send it.
-    Standby(u64),
     /// No site: each one returns its claim.
     NoSite,
 }
@@ -47,7 +45,6 @@ impl Expectation {
             Expectation::NoSite => encode(&[0]),
             Expectation::Primary(reign) => encode(&[1, reign]),
             Expectation::NoPrimary => encode(&[2]),
-            Expectation::Standby(members) => encode(&[3, members]),
         };
         metadata.insert(EXPECTATION, value);
     }
@@ -57,7 +54,6 @@ impl Expectation {
         match decode(value).as_deref() {
             Some(&[1, reign]) => Expectation::Primary(reign),
             Some(&[2]) => Expectation::NoPrimary,
-            Some(&[3, members]) => Expectation::Standby(members),
             _ => Expectation::NoSite,
         }
     }
@@ -149,7 +145,7 @@ impl Ancestry {
         }
     }
 
-    /// Reads the header. etcd does not send it, and neither does kvorum before version 0.6.0.
+    /// Reads the header. etcd does not send it.
     pub fn of(metadata: &MetadataMap) -> Option<Ancestry> {
         numbers_in(metadata, ANCESTRY).map(Ancestry)
     }
@@ -181,7 +177,7 @@ mod tests {
     #[test]
     fn expectations_and_claims_survive_their_encoding() {
         use Expectation::*;
-        for expectation in [Primary(u64::MAX), NoPrimary, Standby(6), NoSite] {
+        for expectation in [Primary(u64::MAX), NoPrimary, NoSite] {
             let mut metadata = MetadataMap::new();
             expectation.add_to(&mut metadata);
             let value = metadata.get(EXPECTATION).unwrap();

@@ -12,7 +12,6 @@ pub fn detail_about(subject: &str, remark: &str) -> String {
     format!("{subject}{SEPARATOR}{}", remark.replace(SEPARATOR, ", "))
 }
 
-/// Members before 0.7.0 send only the subject.
 fn subject_of(detail: &str) -> &str {
     detail
         .rsplit_once(SEPARATOR)

@@ -15,43 +15,22 @@ fn a_condition_arrives_whatever_its_words_are() {
 }
 
 #[test]
-fn the_lines_of_0_4_0_are_read_and_written() {
-    for (condition, line) in [
-        (Condition::DiskFull, "the disk is full: writes are refused"),
-        (Condition::CutOff, "cut off from the majority: writes wait"),
-        (
-            Condition::OtherHistory,
-            "another history is on b: its terms differ",
-        ),
-        (
-            Condition::CorruptAlarm,
-            "an alarm is active: CORRUPT refuses reads and writes",
-        ),
-        (
-            Condition::DigestDiffers,
-            "the digest at index 1024 differs from that of member b",
-        ),
-        (Condition::SetAside, "data was set aside in /data/set-aside-1"),
-        (
-            Condition::LowDisk,
-            "a disk is nearly full: /data has 7 inodes left",
-        ),
-        (
-            Condition::Other,
-            "writes wait 300ms until a majority has them on disk",
-        ),
+fn a_status_has_a_line_for_people() {
+    let mut status = StatusResponse::default();
+    for present in [
+        Condition::DiskFull.with("writes are refused"),
+        Condition::OtherHistory.with("b: its terms differ"),
+        Condition::Other.with("writes wait"),
+        Condition::SiteFenced.with("it has no line"),
     ] {
-        let older = StatusResponse {
-            errors: vec![line.to_owned()],
-            ..StatusResponse::default()
-        };
-        let mut newer = StatusResponse::default();
-        condition
-            .reported_in(&older)
-            .expect(line)
-            .add_to(&mut newer, Occasion::Checkup);
-        assert_eq!(newer.errors, older.errors);
+        present.add_to(&mut status, Occasion::Checkup);
     }
+    let lines = [
+        "the disk is full: writes are refused",
+        "another history is on b: its terms differ",
+        "writes wait",
+    ];
+    assert_eq!(status.errors, lines);
 }
 
 #[test]

@@ -7,7 +7,7 @@ use kvorum_model::{Caller, Command, Error, LogEntry, Origin, Reply, SessionRef};
 use kvorum_mvcc::Applied;
 use kvorum_proto::Outcome;
 use kvorum_proto::kvorum::v1::{PeerWriteRequest, PeerWriteResponse};
-use tonic::{Code, Status};
+use tonic::Status;
 
 use crate::core::Core;
 use crate::replica::cancellation::is_caller_gone;
@@ -59,9 +59,9 @@ pub(crate) async fn by_leader(
     })
 }
 
-/// Whether the leader definitely did not apply the write. `Unimplemented` comes from an older version without this RPC.
+/// Whether the leader definitely did not apply the write.
 fn is_refusal(status: &Status) -> bool {
-    Outcome::of(status) == Some(Outcome::NotApplied) || status.code() == Code::Unimplemented
+    Outcome::of(status) == Some(Outcome::NotApplied)
 }
 
 /// Proposes a write that another member forwarded.

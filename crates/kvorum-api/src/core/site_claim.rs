@@ -6,7 +6,7 @@ use tonic::Status;
 
 use crate::replica::handle::ReplicaHandle;
 
-/// The feature level from which sites make claims. A client would take a member of an older version for another cluster.
+/// The feature level from which sites make claims. Below it, members of 0.7.0 make none, and a client would take them for another cluster.
 const SITES_MAKE_CLAIMS: u32 = 8;
 
 impl ReplicaHandle {
@@ -37,12 +37,10 @@ impl ReplicaHandle {
         };
 
         let cluster = state.cluster();
-        let members = cluster.members.len() as u64;
         let is_primary = site.role == Role::Writer;
         let is_expected = match Expectation::parse(header) {
             Expectation::Primary(reign) => is_primary && site.lineage.head() == reign,
             Expectation::NoPrimary => !is_primary,
-            Expectation::Standby(endpoints) => site.role == Role::Standby && endpoints <= members,
             Expectation::NoSite => false,
         };
         if is_expected || cluster.feature_level < SITES_MAKE_CLAIMS {
@@ -55,7 +53,7 @@ impl ReplicaHandle {
             is_primary,
             has_leader: self.leader() != 0,
             applied: state.facts().applied,
-            members,
+            members: cluster.members.len() as u64,
             reigns: site.lineage.reign_ids().collect(),
             addresses: urls.map(|url| fingerprint(url)).collect(),
         };

@@ -184,7 +184,7 @@ impl SiteMap {
             (Access::Read, Some(_)) if is_standby && self.claimants.is_empty() => {
                 Usable::If(Expectation::NoPrimary)
             }
-            // A server without a claim may be a restored primary, or one of version 0.4.0.
+            // A server without a claim may be a restored primary, or one at feature level 7.
             (_, None) if endpoint.last == Probe::NoClaim => Usable::If(Expectation::NoPrimary),
             // A standby explains why it refuses a write.
             (_, None) if is_standby && !self.has_other_cluster() => Usable::If(Expectation::NoPrimary),

@@ -251,11 +251,7 @@ fn name(report: &MemberReport) -> String {
 }
 
 fn state(report: &MemberReport) -> &'static str {
-    match (&report.status, report.reach()) {
-        (Some(status), _) => status::role(status),
-        (None, Reach::OlderVersion) => "older version",
-        (None, _) => "unreachable",
-    }
+    report.status.as_ref().map_or("unreachable", status::role)
 }
 
 fn table(members: &[MemberReport], waiting: &[String]) -> String {

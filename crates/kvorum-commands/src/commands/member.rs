@@ -116,8 +116,6 @@ impl MemberArgs {
 const LOOKUP_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(3);
 /// Client port to suggest for a new member if no other member's client port is known.
 const DEFAULT_CLIENT_PORT: u16 = 2379;
-/// Members of this feature level confirm the address of a new member, which then needs no `--join`.
-const JOINS_UNASKED_LEVEL: u32 = 9;
 
 /// Parses a member's name, or its ID as `member list` prints it: 16 hexadecimal digits.
 fn selector(text: &str) -> v1::MemberSelector {
@@ -252,25 +250,16 @@ fn say_how_to_start(
             Some(_) => "",
             None => "--listen-client (its address for clients), ",
         };
-        if !needs_join(members) {
-            eprintln!(
-                "{} joins by itself if it is waiting, or when it starts with settings that list its peers",
-                member.name
-            );
-        }
+        eprintln!(
+            "{} joins by itself if it is waiting, or when it starts with settings that list its peers",
+            member.name
+        );
         eprintln!(
             "to start the new member by hand, use the command below, adding {missing}--data-dir (an empty directory) and the \
              options that all members share:\n  {}",
             starting(member, members, clients.as_ref())
         );
     }
-}
-
-/// A member that has never started has the level 0.
-fn needs_join(members: &[v1::Member]) -> bool {
-    members
-        .iter()
-        .any(|member| (1..JOINS_UNASKED_LEVEL).contains(&member.feature_level))
 }
 
 /// The address at which a new member should serve clients, if it can be told.
@@ -306,8 +295,7 @@ fn starting(member: &v1::Member, members: &[v1::Member], clients: Option<&Addres
     });
     let (name, listed) = (&member.name, listed.collect::<Vec<_>>().join(","));
     let tls = tls_placeholder(members);
-    let join = if needs_join(members) { " --join" } else { "" };
-    format!("kvorum serve{join} --name {name} --listen-peer {at}{clients} --initial-cluster {listed}{tls}")
+    format!("kvorum serve --name {name} --listen-peer {at}{clients} --initial-cluster {listed}{tls}")
 }
 
 fn print(
@@ -409,9 +397,6 @@ mod tests {
              --initial-cluster a=h:1,c=h:3"
         );
         assert!(!starting(&member(3, "c", "127.0.0.1:3"), &members).contains("plaintext"));
-        let mut mixed = members.clone();
-        mixed[0].feature_level = JOINS_UNASKED_LEVEL - 1;
-        assert!(starting(&member(3, "c", "h:3"), &mixed).contains(" --join "));
         let mut secure = members.clone();
         secure[0].client_urls = vec!["https://h:2379".into()];
         let line = starting(&member(3, "c", "h:3"), &secure);

@@ -213,21 +213,9 @@ async fn leader(args: &ClientArgs, client: &Client) -> Result<Client, Failure> {
     let identity = args.identity()?;
     for endpoint in client.endpoints().into_iter().chain(advertised) {
         let candidate = identity.client(vec![endpoint], TIMEOUT)?;
-        match candidate
-            .status()
-            .await
-            .ok()
-            .filter(|own| own.member_id == status.leader_id)
-        {
-            // It would answer without a check.
-            Some(own) if own.version.starts_with("0.3.") => {
-                return Err(Failure::error(format!(
-                    "cannot check: the leader runs kvorum {}; upgrade it",
-                    own.version
-                )));
-            }
-            Some(_) => return Ok(candidate),
-            None => {}
+        let own = candidate.status().await;
+        if own.is_ok_and(|own| own.member_id == status.leader_id) {
+            return Ok(candidate);
         }
     }
     Err(Failure::new(

@@ -151,7 +151,7 @@ async fn set(args: ChangeArgs, mut request: SetSettingsRequest) -> Result<(), Fa
     }
     let after = attempt(args.patience, async || Ok(client.set_settings(request).await?)).await?;
     if request.quotas.is_some() {
-        quotas::check_result(&client, &after).await?;
+        quotas::note_alarm(&client).await;
     }
     print(&args.client, &after)
 }
@@ -209,23 +209,16 @@ async fn attempt<T>(
 
 /// The current settings, unless an upgrade keeps them from becoming those of the request.
 async fn changeable(client: &Client, request: SetSettingsRequest) -> Result<SettingsResponse, Setback> {
-    let response = match client.settings().await {
-        Err(Error::Rejected {
-            code: Code::Unimplemented,
-            message,
-        }) => return Err(Setback::Waits(message)),
-        answer => answer?,
-    };
+    let response = client.settings().await?;
     let current = response.settings.unwrap_or_default();
     let wanted = request.settings.unwrap_or_default();
     let after = SharedSettings {
         history_ms: wanted.history_ms.or(current.history_ms),
         key_bytes_max: wanted.key_bytes_max.or(current.key_bytes_max),
     };
-    let changes_quotas = match request.quotas {
-        Some(change) => quotas::is_change(&response, change).map_err(Setback::Waits)?,
-        None => false,
-    };
+    let changes_quotas = request
+        .quotas
+        .is_some_and(|change| quotas::is_change(&response, change));
     if response.is_upgrading && (after != current || changes_quotas) {
         let why = "cannot change settings while an upgrade is not finished; see `kvorum upgrade status`";
         return Err(Setback::Waits(why.to_owned()));

@@ -14,7 +14,6 @@ use kvorum_cli::advice;
 use kvorum_cli::failure::{Code, Failure, user_message};
 use kvorum_cli::help::example;
 use kvorum_client::proto::v1::{self, Role, StatusResponse, Suffrage};
-use kvorum_client::words::NOT_CONNECTED;
 use kvorum_client::{Client, Error};
 use kvorum_model::units::format_duration;
 use kvorum_model::units::rounded_size;
@@ -30,8 +29,6 @@ use crate::{ClientArgs, Identity, Output, block_on};
 const ONE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time that a member gets to apply what was committed when the others answered. It has no lag then.
 const LAG_GRACE: Duration = Duration::from_millis(200);
-/// Part of the error for a member that answers, but only to a user who is logged in.
-const NO_LOGIN: &str = "runs, but shows its state only after a login, which needs a majority of the members";
 const AWAITS_MEMBERS: &str = "waits for a majority of the initial members of its new cluster";
 
 /// The highest commit index of each cluster, by its UUID.
@@ -110,18 +107,12 @@ pub(crate) async fn ask_with_clients(
     identity: &Identity,
     limit: TimeLimit,
 ) -> Result<Vec<(Answer, Client)>, Failure> {
-    let nobody = identity.credentials.as_ref().map(|_| Identity {
-        credentials: None,
-        tls: identity.tls.clone(),
-    });
     let mut asked = JoinSet::new();
     for (position, endpoint) in endpoints.into_iter().enumerate() {
         let client = limit.client(identity, &endpoint)?;
         client.accept_status_login();
-        let anonymous = nobody.as_ref().map(|nobody| limit.client(nobody, &endpoint));
-        let anonymous = anonymous.transpose()?;
         asked.spawn(async move {
-            let status = status_of(&endpoint, &client, anonymous).await;
+            let status = client.status().await;
             (position, Answer { endpoint, status }, client)
         });
     }
@@ -133,31 +124,9 @@ pub(crate) async fn ask_with_clients(
         .collect())
 }
 
-/// At members of 0.3.0, a login needs a majority. If it gets no answer, a request without a user shows whether the member runs.
-async fn status_of(
-    endpoint: &str,
-    client: &Client,
-    anonymous: Option<Client>,
-) -> Result<StatusResponse, Error> {
-    match (client.status().await, anonymous) {
-        (Err(Error::Unavailable { message }), Some(anonymous)) if !message.starts_with(NOT_CONNECTED) => {
-            match anonymous.status().await {
-                Err(Error::Rejected {
-                    code: kvorum_client::Code::Unauthenticated,
-                    ..
-                }) => Err(Error::Unavailable {
-                    message: format!("{endpoint} {NO_LOGIN}"),
-                }),
-                answer => answer.map_err(|_| Error::Unavailable { message }),
-            }
-        }
-        (answer, _) => answer,
-    }
-}
-
 /// Whether the error comes from a running member that cannot answer now.
 pub(crate) fn is_from_member(error: &Error) -> bool {
-    let marks = [NO_LOGIN, "etcdserver: ", "kvorum: "];
+    let marks = ["etcdserver: ", "kvorum: "];
     matches!(error, Error::Unavailable { message } if marks.iter().any(|mark| message.contains(mark)))
 }
 
@@ -202,7 +171,7 @@ async fn confirm_lag(answers: &mut [Answer], clients: Vec<Client>, commits: &Com
     }
 }
 
-/// The state of a standby, and the position of the first member that answered. Older versions are no standby.
+/// The state of a standby, and the position of the first member that answered.
 async fn standby(answers: &[Answer], clients: &[Client]) -> Option<(usize, v1::FollowResponse)> {
     let position = answers.iter().position(|answer| answer.status.is_ok())?;
     let state = clients[position].follow_status().await.ok()?;
@@ -380,11 +349,8 @@ pub(crate) async fn execute(args: StatusArgs) -> Result<(), Failure> {
         return Err(Failure::new(Code::Unavailable, message));
     }
 
-    // A member of 0.4.0 shows its fence only in the state of its site.
     let has_stopped = standby.is_some_and(|(_, state)| state.phase() == v1::FollowPhase::Stopped)
-        || sites
-            .iter()
-            .any(|site| site.state.is_stopped || site.state.role() == v1::SiteRole::Fenced);
+        || sites.iter().any(|site| site.state.is_stopped);
     let mut conditions = answered(&answers).flat_map(condition::reported);
     match has_stopped || conditions.any(|present| present.condition.fails(Check::Status)) {
         true => Err(Failure::new(Code::Unavailable, "")),
@@ -535,11 +501,7 @@ fn full_table(answers: &[Answer], commits: &Commits, not_started: &[&v1::Member]
                     rounded_size(status.db_bytes),
                     format_duration(up),
                     status.version.clone(),
-                    // Members of version 0.2.0 and older do not report it.
-                    match status.cluster_feature_level {
-                        0 => "-".to_owned(),
-                        level => level.to_string(),
-                    },
+                    status.cluster_feature_level.to_string(),
                 ]);
                 for note in notes(status) {
                     // Writing to a string cannot fail.
@@ -649,6 +611,8 @@ fn hex(bytes: &[u8]) -> String {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
+    use kvorum_api::condition::Occasion;
+
     use super::*;
 
     fn member(name: &str, role: Role, commit: u64, applied: u64) -> StatusResponse {
@@ -684,10 +648,12 @@ mod tests {
         leader.members.push(gone);
         let mut cut_off = member("node-2", Role::Candidate, 100, 99);
         cut_off.majority_contact = false;
-        cut_off.errors = vec![
-            "cut off from the majority: writes wait".into(),
-            "the disk is full".into(),
-        ];
+        Condition::CutOff
+            .with("writes wait")
+            .add_to(&mut cut_off, Occasion::Status);
+        Condition::DiskFull
+            .with("writes are refused")
+            .add_to(&mut cut_off, Occasion::Status);
         let answers = [
             Answer {
                 endpoint: "h:7401".into(),
@@ -710,7 +676,7 @@ node-1  h:7401    leader          3     120      120    0        17     4  19.1M
 node-2  h:7402    candidate       3     100       99   21        17     4  19.1MiB  1m1s  0.3.0        4
 node-3  h:7403    unavailable
 node-2: PARTITIONED from the majority: no writes, no linearizable reads
-node-2: the disk is full
+node-2: the disk is full: writes are refused
 node-3: cannot connect to h:7403: connection refused
 the upgrade to feature level 5 is not finished; see `kvorum upgrade status`
 ";
@@ -725,10 +691,12 @@ the upgrade to feature level 5 is not finished; see `kvorum upgrade status`
     fn a_timeout_on_a_member_with_another_history_names_that() {
         let mut status = member("node-2", Role::Candidate, 100, 99);
         status.majority_contact = false;
-        status.errors = vec![
-            Condition::CutOff.with("writes wait").to_string(),
-            Condition::OtherHistory.with("node-1").to_string(),
-        ];
+        Condition::CutOff
+            .with("writes wait")
+            .add_to(&mut status, Occasion::Status);
+        Condition::OtherHistory
+            .with("node-1")
+            .add_to(&mut status, Occasion::Status);
         let advice = diagnosis(&[Answer {
             endpoint: "h:7402".into(),
             status: Ok(status),

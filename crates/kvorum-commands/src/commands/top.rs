@@ -151,7 +151,7 @@ fn describe(out: &mut Output, top: &TopResponse, args: &TopArgs) -> String {
     );
     if !top.missing.is_empty() {
         let members = escape::line(top.missing.join(", ").as_bytes());
-        text += &format!("Not counted, because they did not answer or run an older version: {members}\n");
+        text += &format!("Not counted, because they did not answer: {members}\n");
     }
     // One table, so that the columns of all parts line up.
     let mut rows = Vec::new();

@@ -37,8 +37,6 @@ use crate::{ClientArgs, LONG_TIMEOUT, Output, bytes, key, run_client};
 
 /// How much of each value the plan fetches. The few values whose changed lines it shows are completed afterwards.
 const PLAN_VALUE_BYTES: u32 = 256;
-/// The feature level of version 0.3.0, whose undo takes no notice of live leases.
-const LEVEL_THAT_IGNORES_LEASES: u32 = 6;
 
 const AFTER_HELP: &str = "\
 Undo writes new revisions, each key by compare-and-swap. It skips conflicts: keys that changed after --until or, \
@@ -198,9 +196,6 @@ async fn execute(args: UndoArgs) -> Result<(), Failure> {
     let mut plan = Tally::default();
     undo.pass(Pass::Plan, &mut plan, Steps::new("keys planned", None))
         .await?;
-    if plan.has_leased_keys() && !args.include_leased && args.from.is_none() {
-        check_members_keep_leased_keys(&client).await?;
-    }
     if !args.client.json() {
         plan.complete_values(&client, &undo.request).await?;
     }
@@ -237,22 +232,6 @@ fn after_writes(failure: Failure, has_written: bool) -> Failure {
     match has_written && failure.is_timeout() && !failure.is_unknown() {
         true => failure.with_code(Code::Error),
         false => failure,
-    }
-}
-
-/// Any member may get the writes, whichever one made the plan.
-async fn check_members_keep_leased_keys(client: &Client) -> Result<(), Failure> {
-    let members = client.upgrade_status().await?.members;
-    match members
-        .iter()
-        .find(|member| member.feature_level == LEVEL_THAT_IGNORES_LEASES)
-    {
-        None => Ok(()),
-        Some(member) => Err(Failure::error(format!(
-            "nothing was written: some of the keys have a live lease, and member {} runs kvorum 0.3.0, which would \
-             revert them too; upgrade it, choose a narrower prefix, or add --include-leased",
-            member.name
-        ))),
     }
 }
 

@@ -7,7 +7,7 @@ use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
 use kvorum_cli::{advice, member_settings};
 use kvorum_client::proto::v1::UpgradeResponse;
-use kvorum_client::{Client, Code, Error};
+use kvorum_client::{Client, Error};
 use kvorum_model::units::format_duration;
 use serde_json::json;
 
@@ -54,10 +54,10 @@ impl Action {
 /// Runs an `upgrade` command.
 ///
 /// # Errors
-/// The request fails, or no member has a version that knows it.
+/// The request fails.
 pub fn run(UpgradeArgs { action }: UpgradeArgs) -> Result<(), Failure> {
     run_client(action.client().clone(), async {
-        let upgrade = ask(&action).await?;
+        let upgrade = action.send(&action.client().client(TIMEOUT)?).await?;
         let mut out = Output::start();
         if action.client().json() {
             out.json(&json!({
@@ -76,48 +76,6 @@ pub fn run(UpgradeArgs { action }: UpgradeArgs) -> Result<(), Failure> {
         }
         out.end()
     })
-}
-
-/// Sends the request. If an older member answers, tries the other endpoints, and then the other members.
-async fn ask(action: &Action) -> Result<UpgradeResponse, Failure> {
-    let is_old = |error: &Error| {
-        matches!(
-            error,
-            Error::Rejected {
-                code: Code::Unimplemented,
-                ..
-            }
-        )
-    };
-    let client = action.client().client(TIMEOUT)?;
-    match action.send(&client).await {
-        Err(error) if is_old(&error) => {}
-        other => return Ok(other?),
-    }
-    let members = client.members().await?.members;
-    let advertised = members
-        .iter()
-        .filter_map(|member| member.client_urls.first().cloned());
-    let (identity, timeout) = (
-        action.client().identity()?,
-        action.client().timeout.unwrap_or(TIMEOUT),
-    );
-    let mut unreachable = None;
-    for endpoint in client.endpoints().into_iter().chain(advertised) {
-        match action.send(&identity.client(vec![endpoint], timeout)?).await {
-            Err(error) if is_old(&error) => {}
-            Err(error @ Error::Unavailable { .. }) => unreachable = Some(error),
-            other => return Ok(other?),
-        }
-    }
-    Err(unreachable.map_or_else(
-        || {
-            Failure::error(
-                "no member knows `kvorum upgrade`: upgrade one member to version 0.3.0 or newer first",
-            )
-        },
-        Failure::from,
-    ))
 }
 
 /// A table of the members' levels, and what happens next.

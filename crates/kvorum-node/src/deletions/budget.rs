@@ -1,7 +1,7 @@
 //! How many bytes of deletions the disks of a quorum can still take.
 //!
 //! Each voter reports its disk as of an applied index, and the leader subtracts the deletions that it has accepted after that index.
-//! A voter without a report is down or runs an older version, and counts like the tightest one that has reported.
+//! A voter without a report is down, and counts like the tightest one that has reported.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -351,7 +351,7 @@ impl Links {
         self.conflicts().next().is_some()
     }
 
-    /// The peers with another history according to Raft, here or there. Unlike [`Links::rivals`], they may run version 0.3.0.
+    /// The peers with another history according to Raft, here or there. They need not be among [`Links::rivals`].
     pub fn conflicts(&self) -> impl Iterator<Item = MemberId> {
         self.acquaintance.conflicting().union(&self.apart).copied()
     }

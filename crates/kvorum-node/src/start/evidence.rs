@@ -114,7 +114,7 @@ pub struct Invitation {
     pub member: u64,
     pub token_hash: u128,
     pub cluster_uuid: u128,
-    /// A feature level that the cluster has reached, or 0 if that is unknown. Versions up to 0.6.0 report their own level instead.
+    /// A feature level that the cluster has reached, or 0 if that is unknown.
     pub feature_level: u32,
     /// Whether the cluster has this member's peer address for that place.
     pub is_for_own_address: bool,

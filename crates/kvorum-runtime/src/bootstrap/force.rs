@@ -252,7 +252,7 @@ fn find_cluster(
                     ));
                 }
                 Found::Kvorum(peer) if peer.cluster_id == cluster_id => present.push(peer.member_id),
-                // Older versions tell only their name.
+                // A member that is starting tells only its name.
                 Found::Kvorum(peer) if peer.cluster_id == 0 => {
                     present.extend(
                         members

@@ -243,14 +243,11 @@ impl Joiner<'_> {
             None => KvorumClient::new(channel).join(request).await,
             Some(_) => join_with_token(channel, request).await,
         };
-        let with_advice = |status: Status| match status.code() {
-            _ if speaks_tls(&status) => Status::invalid_argument(format!(
+        let with_advice = |status: Status| match speaks_tls(&status) {
+            true => Status::invalid_argument(format!(
                 "{through} speaks TLS; set cert-file, key-file and trusted-ca-file"
             )),
-            Code::Unimplemented => Status::unimplemented(format!(
-                "{through} runs an older version, which does not support join tokens; upgrade all members first"
-            )),
-            _ => status,
+            false => status,
         };
         answer.map(Response::into_inner).map_err(with_advice)
     }

@@ -30,7 +30,7 @@ pub(crate) enum Question {
     Report,
     /// The member also reads its files if it waits, looks for a proposal, and asks its own peers at once.
     Attend,
-    /// The report also has an [`Inspection`]. Version 0.6.0 cannot read this question.
+    /// The report also has an [`Inspection`].
     Inspect,
 }
 
@@ -59,8 +59,7 @@ pub(crate) struct Report {
     pub(crate) proposal: Option<Uuid>,
     /// Why it has withdrawn its last proposal.
     pub(crate) objection: Option<Objection>,
-    /// The highest feature level of its binary; 0 from version 0.6.0.
-    #[serde(default)]
+    /// The highest feature level of its binary.
     pub(crate) supported_level: u32,
     pub(crate) inspection: Option<Inspection>,
 }
@@ -119,8 +118,7 @@ pub(crate) struct RunningReport {
     /// Whether it has found another cluster, or another history, in its backup location.
     #[serde(default)]
     pub(crate) has_foreign_backup: bool,
-    /// The free space on its store's disk at which it refuses writes; 0 from version 0.6.0.
-    #[serde(default)]
+    /// The free space on its store's disk at which it refuses writes.
     pub(crate) reserve_bytes: u64,
 }
 

@@ -92,7 +92,7 @@ impl OwnHistory {
 #[derive(PartialEq, Eq)]
 pub(super) enum Compared {
     Alike,
-    /// The peer runs an older version, or has no data yet.
+    /// The peer has no data yet.
     Unsupported,
 }
 
@@ -162,7 +162,7 @@ impl PeerNet {
         };
         let mut links = self.shared.links();
         links.rivals().expire(clock::now(), &own);
-        // A peer of version 0.3.0 does not compare, so only Raft finds the difference.
+        // Raft may find a difference that no comparison has found.
         let mut uncompared: Vec<_> = links
             .conflicts()
             .filter(|id| own.configuration.contains(*id))

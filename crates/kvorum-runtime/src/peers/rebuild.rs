@@ -192,7 +192,6 @@ impl Rebuilder {
             let peer = self.0.net.shared.label(source);
             reasons.push(match status.code() {
                 Code::ResourceExhausted => return Fetched::Later(peer),
-                Code::InvalidArgument => format!("{peer}: its version is older than 0.3.0; upgrade it"),
                 _ => format!("{peer}: {}", status.message()),
             });
         }

@@ -1,7 +1,7 @@
 //! Revokes the permissions with an empty key that version 0.3.0 took over from etcd, where they grant nothing.
 //!
-//! Members of 0.3.0 honour them, so every newer member tries, whether it leads or not. The entry is an ordinary revocation,
-//! which all versions apply alike, and which changes nothing the second time.
+//! Every member tries, whether it leads or not. The entry is an ordinary revocation, which changes
+//! nothing the second time.
 
 use std::time::Duration;
 

@@ -12,7 +12,7 @@ use kvorum_api::names::member_name;
 use kvorum_node::{NodeStatus, Upgrade};
 use kvorum_proto::kvorum::v1 as pb;
 use kvorum_proto::kvorum::v1::member_report::Reach;
-use tonic::{Code, Status};
+use tonic::Status;
 
 use super::doctor::Cluster;
 use super::limit;
@@ -20,8 +20,6 @@ use kvorum_api::context::Context;
 
 /// How long another member may take to answer.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// Versions that run this feature level have reports.
-const REPORTS_LEVEL: u32 = 6;
 /// The fastest of so many round trips counts. The first may have to connect.
 const PINGS: usize = 3;
 
@@ -162,11 +160,6 @@ async fn report(
     };
     let (mut report, reach) = match ask(core, member.id, question, deadline).await {
         Ok(answer) => (answer.report.unwrap_or_default(), Reach::Answered),
-        Err(status)
-            if status.code() == Code::Unimplemented && (1..REPORTS_LEVEL).contains(&member.feature_level) =>
-        {
-            (pb::MemberReport::default(), Reach::OlderVersion)
-        }
         Err(_) => (pb::MemberReport::default(), Reach::Unreachable),
     };
     if reach == Reach::Answered && member.id != core.handle.identity().member_id {

@@ -718,9 +718,11 @@ mod tests {
 
     #[test]
     fn a_disk_with_few_inodes_is_found() {
-        let warning = "a disk is nearly full: /data has 7 inodes left".to_owned();
+        use kvorum_api::condition::{Condition, Occasion};
+
+        let warning = Condition::LowDisk.with("/data has 7 inodes left");
         assert_eq!(
-            codes(|b| b.status.as_mut().unwrap().errors.push(warning)),
+            codes(|b| warning.add_to(b.status.as_mut().unwrap(), Occasion::Checkup)),
             "disk-space b"
         );
     }
@@ -736,9 +738,8 @@ mod tests {
     }
 
     #[test]
-    fn a_member_of_an_older_version_is_not_down() {
+    fn an_unreachable_member_is_down() {
         let silent = |reach: Reach| codes(|b| (b.status, b.reach) = (None, reach.into()));
-        assert_eq!(silent(Reach::OlderVersion), "");
         assert_eq!(silent(Reach::Unreachable), "member-down b");
     }
 }

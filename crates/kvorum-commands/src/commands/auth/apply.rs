@@ -235,7 +235,7 @@ impl Applying<'_> {
 
         let certified = match admin.inspect().login("").await? {
             Some(login) => login.certificate_user,
-            // An older server does not say whether it takes users from certificates.
+            // etcd does not say whether it takes users from certificates.
             None => {
                 let certificate = self.identity.tls.cert_file.as_deref();
                 certificate
@@ -299,7 +299,7 @@ impl Applying<'_> {
             ..Default::default()
         };
         self.write(admin.user_change_password(request)).await?;
-        // An older server does not say beforehand that it drops the password.
+        // etcd does not say beforehand that it drops the password.
         if is_on && !self.args.dry_run && !self.is_password(name, password).await? {
             return Err(takes_no_password(name));
         }

@@ -5,24 +5,14 @@ use kvorum_cli::advice;
 use kvorum_cli::failure::Failure;
 use kvorum_client::Client;
 use kvorum_client::proto::etcd::AlarmType;
-use kvorum_client::proto::v1::{QuotaChange, QuotaStatus, SettingsResponse};
+use kvorum_client::proto::v1::{QuotaChange, SettingsResponse};
 use kvorum_model::units::format_size;
 
 use crate::inspect::{guard, words};
 
-/// Fails for a member of an earlier version, which would ignore the change and report success.
-fn status(response: &SettingsResponse) -> Result<QuotaStatus, String> {
-    response.quotas.ok_or_else(|| {
-        format!(
-            "cannot change the quotas: member {} runs a version before 0.7.0; upgrade the cluster first",
-            response.member
-        )
-    })
-}
-
-pub(super) fn is_change(current: &SettingsResponse, change: QuotaChange) -> Result<bool, String> {
-    let quotas = quotas_in(status(current)?);
-    Ok(changed(quotas, change) != quotas)
+pub(super) fn is_change(current: &SettingsResponse, change: QuotaChange) -> bool {
+    let quotas = quotas_in(current.quotas.unwrap_or_default());
+    changed(quotas, change) != quotas
 }
 
 /// If the change refuses writes at once, says so, and fails unless the user accepts that.
@@ -31,7 +21,7 @@ pub(super) async fn confirm(
     change: &mut QuotaChange,
     yes: bool,
 ) -> Result<(), Failure> {
-    let status = status(current).map_err(Failure::error)?;
+    let status = current.quotas.unwrap_or_default();
     change.accepts_refusals = yes;
     if !refuses_at_once(status, *change) {
         return Ok(());
@@ -59,16 +49,14 @@ pub(super) async fn confirm(
     Ok(())
 }
 
-/// Checks that the member has understood the change, and points to an alarm that outlasts it.
-pub(super) async fn check_result(client: &Client, after: &SettingsResponse) -> Result<(), Failure> {
-    status(after).map_err(Failure::error)?;
+/// Points to an alarm that outlasts the change.
+pub(super) async fn note_alarm(client: &Client) {
     // The change has succeeded, whether or not the alarms can be read.
     let alarms = client.alarms().await.unwrap_or_default().alarms;
     if alarms.iter().any(|alarm| alarm.alarm() == AlarmType::Nospace) {
         let hint = "The alarm NOSPACE is still active. Once the store has room, run `kvorum alarm disarm`.";
         eprintln!("{}", advice::text(hint));
     }
-    Ok(())
 }
 
 fn limit(bytes: u64) -> String {

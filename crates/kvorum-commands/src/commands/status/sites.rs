@@ -42,7 +42,7 @@ pub(crate) fn clusters(answers: &[Answer]) -> Vec<Vec<usize>> {
     clusters
 }
 
-/// Requests the state of each site from its member that has applied most. Older versions are no site.
+/// Requests the state of each site from its member that has applied most.
 pub(crate) async fn ask(answers: &[Answer], clients: &[Client]) -> Vec<ListedSite> {
     let applied = |position: &usize| {
         answers[*position]

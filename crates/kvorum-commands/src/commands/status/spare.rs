@@ -59,6 +59,8 @@ fn acknowledges(status: &StatusResponse, commits: &Commits) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_api::condition::Occasion;
+
     use kvorum_client::proto::v1::Member;
 
     use super::*;
@@ -105,7 +107,11 @@ mod tests {
         let faults: [fn(&mut StatusResponse); 3] = [
             |status| status.last_index = 8,
             |status| status.majority_contact = false,
-            |status| status.errors = vec![Condition::OtherHistory.with("m1").to_string()],
+            |status| {
+                Condition::OtherHistory
+                    .with("m1")
+                    .add_to(status, Occasion::Status)
+            },
         ];
         for fault in faults {
             assert_eq!(can_stop(3, fault), [false, true]);

@@ -107,7 +107,6 @@ fn is_leased(keys: &Difference) -> bool {
 
 #[derive(Default)]
 struct Group {
-    has_leased_keys: bool,
     keys: u64,
     first: Vec<Difference>,
 }
@@ -119,15 +118,9 @@ impl Tally {
     pub fn add(&mut self, kind: Kind, difference: Difference) {
         let group = self.0.entry(kind).or_default();
         group.keys += 1;
-        group.has_leased_keys |= is_leased(&difference);
         if group.first.len() < NAMED_MAX {
             group.first.push(difference);
         }
-    }
-
-    /// Whether a key of any kind has a lease at the revision of the plan.
-    pub fn has_leased_keys(&self) -> bool {
-        self.0.values().any(|group| group.has_leased_keys)
     }
 
     /// The number of keys of the selected kinds.

@@ -106,10 +106,6 @@ pub(super) fn explain(found: &mut Finding, report: &MemberReport, status: &Statu
         found.command = next_command(first);
     }
 
-    // A member of an earlier version has no setting for the quota.
-    if report.quotas.is_none() {
-        return;
-    }
     if is_alarm {
         found.advice = way_back(report, status);
     } else if is_quota && found.severity() == Critical && !has(report, Condition::NoSpaceAlarm) {

@@ -88,7 +88,7 @@ fn membership(members: &[Member], feature_level: u32) -> ConfigEntry {
     let additions = Command::Batch(records.clone().map(Command::AddMember).collect());
     ConfigEntry {
         configuration: Configuration::of_voters(records.map(|record| record.id)),
-        context: LogEntry::new(Origin::default(), additions.into()).encode(),
+        context: LogEntry::new(Origin::default(), additions).encode(),
     }
 }
 
@@ -103,7 +103,7 @@ fn last_put() -> LogEntry {
             user: "root".to_owned(),
             auth_revision: Caller::INTERNAL_REVISION,
         }),
-        ..LogEntry::new(Origin::default(), put.into())
+        ..LogEntry::new(Origin::default(), put)
     }
 }
 

@@ -1,5 +1,5 @@
-//! The words that stand for a [`Reason`] where no code can travel: to and from versions before 0.5.0, in the client's released `Error`,
-//! and in the frame that closes a connection. They must never change.
+//! The words that stand for a [`Reason`] where no code can travel: in the client's `Error`, and in the frame that closes a connection.
+//! The client of 0.7.0 recognizes them, so they must not change.
 
 use super::Reason;
 
