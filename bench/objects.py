@@ -30,7 +30,7 @@ class Objects:
         return self.run("")
 
     def swap(self, seconds: int, rate: int | None = None) -> Result:
-        return self.run(f"--no-fill --warmup 0s --seconds {seconds}" + (f" --rate-max {rate}" if rate else ""))
+        return self.run(f"--no-fill --warmup 0s --duration {seconds}s" + (f" --rate-max {rate}" if rate else ""))
 
 
 def p99_ms(result: Result, kind: str) -> float:

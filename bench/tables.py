@@ -7,7 +7,7 @@ from typing import Any
 
 from suites import Row, Suite
 
-# What `kvorum bench --json` prints, and the counters that `bench/compare` adds.
+# What `kvorum bench -o json` prints, and the counters that `bench/compare` adds.
 Result = dict[str, Any]
 # Results by side and row.
 Pair = dict[str, dict[str, Result]]

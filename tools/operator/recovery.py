@@ -77,7 +77,8 @@ def restore(world: World, source: Path) -> None:
         found(world, f"--initial-snapshot={source}", *([f"--initial-revision-bump={bump}"] if bump else []))
         return
     command = ["etcdutl", "snapshot", "restore"] if cluster.kind.has_etcd_flags else ["restore"]
-    bump_flags = [f"--bump-revision={bump}", "--mark-compacted"] if bump else []
+    compaction = ["--mark-compacted"] if cluster.kind.has_etcd_flags else []
+    bump_flags = [f"--bump-revision={bump}", *compaction] if bump else []
     for member in cluster.members:
         world.must(*command, source, *cluster.identity_flags(member), *bump_flags)
     start_restored(world)
@@ -178,11 +179,11 @@ def restore_moment(world: World, backup: Path, writes: frozenset[Write], size: i
         found(world, f"--initial-backup={backup}", *([f"--initial-backup-at={revision}"] if revision else []))
     elif cluster.kind is Kind.LISTED:
         for member in cluster.members:
-            world.must("backup", "restore", backup, *at, *cluster.identity_flags(member))
+            world.must("restore", backup, *at, *cluster.identity_flags(member))
         start_restored(world)
     else:
         snapshot = world.new_path("saved", "snapshot")
-        world.must("backup", "restore", backup, *at, "--format=etcd", f"--file={snapshot}")
+        world.must("snapshot", "save", snapshot, f"--from={backup}", *at, "--format=etcd")
         restore(world, snapshot)
     finish(world, aside)
 

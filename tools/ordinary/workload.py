@@ -39,7 +39,8 @@ class Workload:
     def watch(self) -> Problems:
         """The watchers start one after another with a past change, and are all open when the key changes again."""
         key = f"{self._prefix}/watched"
-        command = self._command(self._endpoints, "watch", key, f"--rev={self._put_directly(key, 'value-1')}")
+        since = self._put_directly(key, "value-1") - 1
+        command = self._command(self._endpoints, "watch", key, f"--since={since}")
         watchers: list[Process] = []
         try:
             for n in range(self._surroundings.watchers):

@@ -132,7 +132,7 @@ pub struct BenchArgs {
     #[arg(long, value_enum, default_value_t = Keys::Random)]
     keys: Keys,
     /// Duration of the measurement
-    #[arg(long = "duration", alias = "seconds", value_name = "DURATION", default_value = "10s", value_parser = |text: &str| parse_seconds(text, 1..=86_400).map(i64::unsigned_abs))]
+    #[arg(long = "duration", value_name = "DURATION", default_value = "10s", value_parser = |text: &str| parse_seconds(text, 1..=86_400).map(i64::unsigned_abs))]
     seconds: u64,
     /// Warm-up time before the measurement
     #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = parse_duration)]
@@ -191,14 +191,11 @@ pub struct BenchArgs {
     /// Output format
     #[arg(short, long, value_enum, default_value_t = Format::Text)]
     output: Format,
-    /// The former spelling of `-o json`
-    #[arg(long, hide = true)]
-    json: bool,
 }
 
 impl BenchArgs {
     fn is_json(&self) -> bool {
-        self.json || self.output == Format::Json
+        self.output == Format::Json
     }
 
     fn credentials(&self) -> Result<Option<kvorum_client::Credentials>, Failure> {

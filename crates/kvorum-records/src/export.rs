@@ -32,11 +32,8 @@ pub struct ExportArgs {
     /// Prefix of the keys
     #[arg(long)]
     prefix: Option<OsString>,
-    /// The former spelling of --at for a revision
-    #[arg(long, hide = true, default_value_t = 0)]
-    rev: i64,
     /// Time or revision to read at
-    #[arg(long, value_name = "MOMENT", value_parser = moment::parse, conflicts_with = "rev")]
+    #[arg(long, value_name = "MOMENT", value_parser = moment::parse)]
     at: Option<Moment>,
     /// Also export keys that have a lease, such as locks. An import makes them permanent
     #[arg(long)]
@@ -84,7 +81,7 @@ async fn export(args: ExportArgs) -> Result<(), Failure> {
         .read(args.prefix.clone().unwrap_or_default())?
         .into_encoded_bytes();
     let inspect = client.inspect().serializable(args.serializable);
-    let revision = revision_at(inspect, args.at).await?.unwrap_or(args.rev);
+    let revision = revision_at(inspect, args.at).await?.unwrap_or(0);
     let selection = Selection {
         client,
         prefix,

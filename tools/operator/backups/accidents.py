@@ -204,7 +204,7 @@ def restore_cluster(site: Site) -> None:
     flags = [f"--initial-cluster={members.initial_cluster()}", *(["--keep-revisions"] if site.chance(0.5) else [])]
     for n in range(members.size):
         own = [f"--data-dir={members.data_dir(n)}", f"--name={members.member_name(n)}"]
-        site.must("backup", "restore", site.location.url, f"--at={claimed}", *own, *flags)
+        site.must("restore", site.location.url, f"--at={claimed}", *own, *flags)
     if site.chance(0.5):
         inherit_location(site)
     else:

@@ -55,7 +55,7 @@ def restore_newest(site: Site) -> gateway.View:
         f"--name={trial.member_name(0)}",
         f"--initial-cluster={trial.initial_cluster()}",
     ]
-    outcome = site.run("backup", "restore", site.location.url, "--keep-revisions", *flags)
+    outcome = site.run("restore", site.location.url, "--keep-revisions", *flags)
     if not outcome.succeeded:
         shutil.rmtree(trial.directory)
         raise NotYet(f"the restore fails: {outcome.output}")

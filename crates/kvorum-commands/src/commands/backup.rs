@@ -14,13 +14,10 @@ use kvorum_cli::{escape, progress};
 use kvorum_client::proto::v1::BackupStatus;
 use kvorum_options::MemberOptions;
 use kvorum_options::backup::BackupMoment;
-use kvorum_runtime::restore::{
-    Backup, Error as RestoreError, ErrorKind, RestoreOptions, open_backup_reporting,
-};
+use kvorum_runtime::restore::{Backup, Error as RestoreError, ErrorKind, open_backup_reporting};
 use serde_json::{Value, json};
 
-use crate::commands::restore::{self, MemberArgs, SkipArgs};
-use crate::commands::snapshot::{self, FileFormat};
+use crate::commands::restore::SkipArgs;
 use crate::inspect::words::{count, size};
 use crate::local::borrow_s3_variables;
 use crate::{ClientArgs, Format, Output, TIMEOUT, run_client};
@@ -50,9 +47,6 @@ enum Action {
     /// Restore the latest point in time into a temporary directory, and compare its digest with the cluster's
     #[command(after_help = format!("{VERIFY_HELP}\n{}", moment::HELP))]
     Verify(VerifyArgs),
-    /// The former spelling of `kvorum restore LOCATION` and `kvorum snapshot save --from LOCATION`
-    #[command(hide = true, after_help = moment::HELP)]
-    Restore(RestoreArgs),
     /// Ask the members to store a new full backup
     Base(BaseArgs),
     /// Remove the notice that a diverged cluster has taken over the location, so that the stored backup can be restored
@@ -119,43 +113,11 @@ struct VerifyArgs {
     source: SourceArgs,
 }
 
-#[derive(Args)]
-#[command(mut_arg("location", |location| location.required(true)))]
-struct RestoreArgs {
-    #[command(flatten)]
-    takeover: TakeoverArgs,
-    /// Time or revision to restore [default: the newest]
-    #[arg(long, value_name = "MOMENT", value_parser = moment::parse)]
-    at: Option<Moment>,
-    /// Data directory to create; it must be empty or not exist
-    #[arg(long, value_name = "DIR", required_unless_present_any = ["file", "format"], conflicts_with_all = ["file", "format"])]
-    data_dir: Option<PathBuf>,
-    #[command(flatten)]
-    member: MemberArgs,
-    /// Add this to the revision, and drop the history, so that watchers start over [default: above the backup, and for one member above earlier restores]
-    #[arg(long, value_name = "N", conflicts_with = "file", value_parser = clap::value_parser!(u64).range(1..))]
-    bump_revision: Option<u64>,
-    /// Continue at the restored revision, and keep the history. Restart all clients afterwards
-    #[arg(long, conflicts_with = "bump_revision")]
-    keep_revisions: bool,
-    /// Write a snapshot to this file instead, or for `-` to standard output
-    #[arg(long, value_name = "FILE")]
-    file: Option<PathBuf>,
-    /// Format of that snapshot [default: kvorum]
-    #[arg(long, value_enum, requires = "file")]
-    format: Option<FileFormat>,
-    #[command(flatten)]
-    skip: SkipArgs,
-    #[command(flatten)]
-    source: SourceArgs,
-}
-
 /// Runs a `backup` command.
 pub fn run(args: BackupArgs) -> Result<(), Failure> {
     match args.action {
         Action::List(args) => list(&args),
         Action::Verify(args) => verify(&args),
-        Action::Restore(args) => restore(&args),
         Action::Base(args) => ask_for_base(&args),
         Action::ClearNotice(args) => clear_notice(&args),
     }
@@ -478,29 +440,6 @@ fn verify_moments(args: &VerifyArgs, archive: &Archive, options: &MemberOptions)
         eprintln!("warning: the restore points after {after} up to {before} are missing");
     }
     Ok(())
-}
-
-fn restore(args: &RestoreArgs) -> Result<(), Failure> {
-    let open = || args.source.open().map(|archive| args.takeover.apply(archive));
-    let (options, is_json) = (args.skip.options()?, args.source.client.json());
-    let Some(data_dir) = &args.data_dir else {
-        let file = args
-            .file
-            .as_deref()
-            .expect("the parser wants a directory or a file");
-        let format = args.format.unwrap_or(FileFormat::Kvorum);
-        return snapshot::of_backup(&find(&open()?, args.at)?, &options, file, format, is_json);
-    };
-    let mut how = RestoreOptions::default();
-    how.bump_revision = args.bump_revision.unwrap_or(0);
-    how.keep_revisions = args.keep_revisions;
-    restore::of_backup(
-        open,
-        args.at,
-        &args.member.options(data_dir, options)?,
-        &how,
-        is_json,
-    )
 }
 
 fn ago(ms: u64) -> String {

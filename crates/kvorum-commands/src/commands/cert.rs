@@ -83,15 +83,6 @@ struct Files {
     /// Time until the certificate expires
     #[arg(long, value_name = "DURATION", default_value = "365d", value_parser = parse_validity)]
     valid: Duration,
-    /// The former spelling of --valid
-    #[arg(long, hide = true, conflicts_with = "valid", value_parser = clap::value_parser!(u32).range(1..=AUTHORITY_DAYS as i64))]
-    days: Option<u32>,
-}
-
-impl Files {
-    fn validity(&self) -> Duration {
-        self.days.map_or(self.valid, |days| days * DAY)
-    }
 }
 
 /// A bare number means seconds, and is refused because its author means days.
@@ -151,7 +142,6 @@ pub fn for_this_machine(dir: &Path, name: &str) -> Result<(), Failure> {
         dir: dir.to_owned(),
         replace: true,
         valid: 365 * DAY,
-        days: None,
     };
     create(&files, name, of_member(&[])?).map(drop)
 }
@@ -242,7 +232,7 @@ fn create(files: &Files, name: &str, params: CertificateParams) -> Result<Vec<Pa
     }
     let mut made = Vec::new();
     let authority = authority(&files.dir, &mut made)?;
-    let mut params = valid_for(files.validity(), params, name);
+    let mut params = valid_for(files.valid, params, name);
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.use_authority_key_identifier_extension = true;
     let key = KeyPair::generate().map_err(failed)?;

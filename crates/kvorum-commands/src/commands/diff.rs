@@ -29,10 +29,10 @@ pub struct DiffArgs {
     #[command(flatten)]
     _implied: ImpliedPrefix,
     /// The earlier time or revision
-    #[arg(long, alias = "from", value_name = "MOMENT", value_parser = moment::parse)]
+    #[arg(long, value_name = "MOMENT", value_parser = moment::parse)]
     since: Moment,
     /// The later time or revision [default: now]
-    #[arg(long, alias = "to", value_name = "MOMENT", value_parser = moment::parse)]
+    #[arg(long, value_name = "MOMENT", value_parser = moment::parse)]
     until: Option<Moment>,
     #[command(flatten)]
     syntax: KeySyntax,

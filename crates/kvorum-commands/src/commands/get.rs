@@ -30,11 +30,8 @@ pub struct GetArgs {
     key: OsString,
     #[command(flatten)]
     range: RangeArgs,
-    /// The former spelling of --at for a revision
-    #[arg(long, hide = true, default_value_t = 0)]
-    rev: i64,
     /// Time or revision to read at
-    #[arg(long, value_name = "MOMENT", value_parser = moment::parse, conflicts_with = "rev")]
+    #[arg(long, value_name = "MOMENT", value_parser = moment::parse)]
     at: Option<Moment>,
     #[command(flatten)]
     syntax: KeySyntax,
@@ -65,7 +62,7 @@ pub(crate) async fn execute(args: GetArgs) -> Result<(), Failure> {
     let request = etcd::RangeRequest {
         key,
         range_end,
-        revision: revision_at(inspect, args.at).await?.unwrap_or(args.rev),
+        revision: revision_at(inspect, args.at).await?.unwrap_or(0),
         count_only: args.count,
         serializable: args.serializable,
         ..Default::default()

@@ -50,9 +50,6 @@ pub struct RestoreArgs {
     /// Add this to the revision, instead of the default bump
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     bump_revision: Option<u64>,
-    /// etcdutl's flag; --bump-revision implies it
-    #[arg(long = "mark-compacted", hide = true, requires = "bump_revision")]
-    _mark_compacted: bool,
     /// Keep the revisions and the history. If the old cluster took later writes, restart all clients afterwards
     #[arg(long, conflicts_with = "bump_revision")]
     keep_revisions: bool,
@@ -71,7 +68,7 @@ pub struct RestoreArgs {
 
 /// The member of a new cluster.
 #[derive(Args)]
-pub(crate) struct MemberArgs {
+struct MemberArgs {
     /// Name of the member
     #[arg(long, default_value = "node-1")]
     name: String,
@@ -109,11 +106,7 @@ impl SkipArgs {
 }
 
 impl MemberArgs {
-    pub(crate) fn options(
-        &self,
-        data_dir: &Path,
-        mut options: MemberOptions,
-    ) -> Result<MemberOptions, Failure> {
+    fn options(&self, data_dir: &Path, mut options: MemberOptions) -> Result<MemberOptions, Failure> {
         options.name = self.name.clone();
         options.data_dir = data_dir.to_owned();
         options.start.initial_cluster = self.initial_cluster.clone();
@@ -197,7 +190,7 @@ fn of_one_state(
 }
 
 /// Restores a moment of the backup that `open` returns.
-pub(crate) fn of_backup(
+fn of_backup(
     open: impl FnOnce() -> Result<Archive, Failure>,
     at: Option<Moment>,
     options: &MemberOptions,

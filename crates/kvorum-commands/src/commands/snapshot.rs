@@ -79,7 +79,7 @@ struct SaveArgs {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum FileFormat {
+enum FileFormat {
     /// kvorum's own, which is smaller and also has sessions and settings
     Kvorum,
     /// etcd's, which etcdutl restores
@@ -203,7 +203,7 @@ fn scratch_for(file: &Path) -> Result<Scratch, Failure> {
 }
 
 /// Saves a moment of a backup.
-pub(crate) fn of_backup(
+fn of_backup(
     source: &Backup,
     options: &MemberOptions,
     path: &Path,

@@ -58,7 +58,7 @@ pub struct UndoArgs {
     #[command(flatten)]
     _implied: ImpliedPrefix,
     /// Undo the changes after this time or revision
-    #[arg(long, alias = "to", value_name = "MOMENT", value_parser = moment::parse)]
+    #[arg(long, value_name = "MOMENT", value_parser = moment::parse)]
     since: Moment,
     /// The last time or revision of the mistake
     #[arg(long, value_name = "MOMENT", value_parser = moment::parse)]

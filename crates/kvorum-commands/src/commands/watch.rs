@@ -31,9 +31,6 @@ pub struct WatchArgs {
     /// Begin with the changes after this time or revision [default: now]
     #[arg(long, value_name = "MOMENT", value_parser = moment::parse)]
     since: Option<Moment>,
-    /// The former spelling of --since; it includes its revision
-    #[arg(long, hide = true, conflicts_with = "since", value_parser = clap::value_parser!(i64).range(1..))]
-    rev: Option<i64>,
     /// Print the previous record of each change, too
     #[arg(long)]
     prev_kv: bool,
@@ -79,7 +76,7 @@ pub(crate) async fn execute(args: WatchArgs) -> Result<(), Failure> {
     let client = args.client.client(TIMEOUT)?;
     let (key, range_end) = args.range.resolve_in(args.syntax, args.key)?;
     let start_revision = match args.since {
-        None => args.rev.unwrap_or(0),
+        None => 0,
         // This needs no request, so it also works with etcd.
         Some(Moment::Revision(revision)) => revision.saturating_add(1),
         Some(time) => {

@@ -54,7 +54,7 @@ pub struct ImportArgs {
     #[arg(long)]
     dry_run: bool,
     /// Also import keys that have a lease in the file or in the cluster, such as locks. They become permanent
-    #[arg(long, alias = "with-leased")]
+    #[arg(long)]
     include_leased: bool,
     /// Fail unless each key can be checked for a lease in the cluster, which needs the permission to read it
     #[arg(long, hide = true, conflicts_with = "include_leased")]

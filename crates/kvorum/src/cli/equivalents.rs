@@ -33,6 +33,7 @@ const FLAGS: &[(&str, &str)] = &[
     ("peer-urls", "--peer HOST:PORT"),
     ("print-value-only", "--output raw"),
     ("range", "--range-end KEY"),
+    ("rev", "--at REVISION"),
     ("write-out", "--output FORMAT"),
 ];
 

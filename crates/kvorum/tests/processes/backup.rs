@@ -150,7 +150,7 @@ async fn restores_equal_the_history_although_members_are_killed() {
             "--data-dir",
             text(&restored.data_dir),
         ];
-        let report = json(&[&["backup", "restore"][..], &source, &target].concat()).await;
+        let report = json(&[&["restore"][..], &source, &target].concat()).await;
         assert_eq!(report["revision"], revision, "{at}");
         restored.start();
         assert!(
@@ -214,7 +214,7 @@ async fn a_restored_cluster_has_leases_and_users_and_needs_another_location() {
     assert!(live.contains(&hash.to_string()), "{hash} {live}");
 
     let etcd = in_dir("etcd.db");
-    run(&["backup", "restore", to, "--format", "etcd", "--file", text(&etcd)]).await;
+    run(&["snapshot", "save", text(&etcd), "--from", to, "--format", "etcd"]).await;
     let saved = json(&["snapshot", "status", text(&etcd)]).await;
     assert!(
         saved["format"] == "etcd" && saved["revision"] == revision,
@@ -223,15 +223,7 @@ async fn a_restored_cluster_has_leases_and_users_and_needs_another_location() {
 
     let mut restored = Member::new("restored", dir.path(), &["--backup-to", to]);
     let target = restored.data_dir.clone();
-    let restore = [
-        "backup",
-        "restore",
-        to,
-        "--name",
-        "restored",
-        "--data-dir",
-        text(&target),
-    ];
+    let restore = ["restore", to, "--name", "restored", "--data-dir", text(&target)];
     for (more, words) in [
         (
             &["--at", "99"][..],
@@ -313,7 +305,7 @@ async fn undo_reaches_beyond_the_history_and_overwrites_no_later_change() {
     let undo = [
         "undo",
         "app/",
-        "--to",
+        "--since",
         &good,
         "--yes",
         "--endpoints",
@@ -387,14 +379,14 @@ async fn a_restore_gets_around_a_damaged_base_and_overwrites_no_file() {
         .await
         .failed(1, &["is truncated or altered"]);
     let (data_dir, file) = (dir.path().join("restored"), dir.path().join("file"));
-    let ran = try_run(&["backup", "restore", text(&to), "--data-dir", text(&data_dir)]).await;
+    let ran = try_run(&["restore", text(&to), "--data-dir", text(&data_dir)]).await;
     assert!(
         ran.stdout
             .contains(&format!("restored 1 key of revision {revision}")),
         "{ran:?}"
     );
     assert!(ran.stderr.contains("an earlier one was used"), "{ran:?}");
-    let save = ["backup", "restore", text(&to), "--file", text(&file)];
+    let save = ["snapshot", "save", text(&file), "--from", text(&to)];
     run(&save).await;
     try_run(&save).await.failed(1, &["exists"]);
 }
@@ -420,16 +412,7 @@ async fn a_revision_is_restored_from_its_own_base_if_the_way_there_is_damaged() 
     }
 
     let (data_dir, at) = (dir.path().join("restored"), revision.to_string());
-    let ran = try_run(&[
-        "backup",
-        "restore",
-        text(&to),
-        "--at",
-        &at,
-        "--data-dir",
-        text(&data_dir),
-    ])
-    .await;
+    let ran = try_run(&["restore", text(&to), "--at", &at, "--data-dir", text(&data_dir)]).await;
     assert!(
         ran.stdout
             .contains(&format!("restored 1 key of revision {revision}")),
@@ -450,7 +433,6 @@ async fn a_later_restore_goes_on_above_an_earlier_one_unless_members_must_agree(
     let restore = async |more: &[&str]| {
         let target = scratch();
         let words = [
-            "backup",
             "restore",
             text(&to),
             "-o",

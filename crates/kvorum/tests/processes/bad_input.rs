@@ -110,7 +110,7 @@ async fn what_etcds_words_leave_open() {
     }
     client.compact(3, true).await.unwrap();
     let get = async |revision: &str, endpoint: &str| {
-        try_run(&["get", "k", "--rev", revision, "--endpoints", endpoint]).await
+        try_run(&["get", "k", "--at", revision, "--endpoints", endpoint]).await
     };
     get("99", &member.client)
         .await
@@ -120,7 +120,7 @@ async fn what_etcds_words_leave_open() {
         .failed(FAILED, &["revision 2 is compacted: revisions 3 to 4 can be read"]);
     let words =
         "this is a member's peer port; clients use its client port (--listen-client or --listen-client-urls)";
-    get("0", &member.peer)
+    get("4", &member.peer)
         .await
         .failed(FAILED, &["check --endpoints", words]);
     let ran = try_run(&["put", "k", "v", "--endpoints", &member.peer]).await;

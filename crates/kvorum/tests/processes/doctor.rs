@@ -229,8 +229,8 @@ async fn troubles_of_settings_and_clients_are_found() {
         "one",
         "--host",
         "127.0.0.1",
-        "--days",
-        "3",
+        "--valid",
+        "3d",
         "--dir",
         &certs,
     ])

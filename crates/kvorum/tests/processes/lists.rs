@@ -27,7 +27,7 @@ async fn a_long_list_is_whole_and_an_idle_member_rebuilds_its_index() {
     let member = &mut cluster.members[0];
     let bench = format!(
         "bench range --endpoints {} --key-space 1050 --range-keys 1050 --value-size 2000 --versions 3 --fill-puts 100 \
-         --in-flight 2 --seconds 3 --warmup 0s",
+         --in-flight 2 --duration 3s --warmup 0s",
         member.client
     );
     run(&bench.split(' ').collect::<Vec<_>>()).await;

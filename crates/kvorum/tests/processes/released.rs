@@ -116,13 +116,13 @@ async fn check_whole(version: &Path, member: &Member) {
     if has_authors(version) {
         assert_eq!(ask(&["history", "authors/key", "--authors"]).await, AUTHORS);
         assert_eq!(ask(&["history", "replaced/07", "--authors"]).await, REPLACED);
-        assert_eq!(ask(&["get", "replaced/07", "--rev", "84"]).await, "2-7\n");
+        assert_eq!(ask(&["get", "replaced/07", "--at", "84"]).await, "2-7\n");
     }
     assert_eq!(
-        ask(&["get", "key/20", "--rev", "52"]).await.trim_end(),
+        ask(&["get", "key/20", "--at", "52"]).await.trim_end(),
         "value 3 of 20"
     );
-    let compacted = as_user(member, ROOT, &["get", "key/20", "--rev", "29"]).await;
+    let compacted = as_user(member, ROOT, &["get", "key/20", "--at", "29"]).await;
     assert!(compacted.stderr.contains("compacted"), "{compacted:?}");
     assert_eq!(ask(&["user", "list"]).await, "alice\nroot\n");
     assert_eq!(ask(&["lease", "list"]).await, "0000000000007abc\n");
@@ -266,7 +266,7 @@ async fn released_backup_is_restored_whole() {
 
         let mut member = Member::new("r", dir.path(), &["--bcrypt-cost", "4", "--history", "0s"]);
         let target = ["--name", "r", "--data-dir", member.data_dir.to_str().unwrap()];
-        run(&[&["backup", "restore", "--keep-revisions"][..], &source, &target].concat()).await;
+        run(&[&["restore", "--keep-revisions"][..], &source, &target].concat()).await;
         member.start();
         wait_until_ready(&mut member).await;
         check_whole(&version, &member).await;

@@ -159,7 +159,7 @@ async fn the_bench_and_the_console_call_members_over_tls() {
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let secured = Secured::start(dir.path(), &[]).await;
     let ran = secured
-        .ran("root", &["bench", "mixed", "--seconds=1", "--key-space=100"])
+        .ran("root", &["bench", "mixed", "--duration=1s", "--key-space=100"])
         .await;
     assert_eq!(ran.code, Some(0), "{ran:?}");
     let listen = format!("127.0.0.1:{}", free_port());

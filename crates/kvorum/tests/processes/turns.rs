@@ -359,7 +359,7 @@ async fn history_trees_compaction_and_alarms_at_the_command_line() {
     let tree: serde_json::Value = serde_json::from_str(&call(&["tree", "-o", "json"]).await).unwrap();
     assert_eq!(tree["children"][0]["children"][1]["name"], "k");
     assert_eq!(
-        call(&["get", "a/k", "--rev", &(first + 1).to_string()]).await,
+        call(&["get", "a/k", "--at", &(first + 1).to_string()]).await,
         "2\n"
     );
 

@@ -355,11 +355,11 @@ async fn the_bench_measures_as_a_user() {
             mode,
             "--endpoints",
             &address,
-            "--seconds",
-            "1",
+            "--duration",
+            "1s",
             "--warmup",
             "1ms",
-            "--json",
+            "--output=json",
         ];
         args.extend([
             "--key-space",

@@ -57,7 +57,7 @@ pub(super) fn renew_all(files: &Files) -> Result<(), Failure> {
     println!("{}", aligned(&rows).trim_end());
 
     let end_ms = u64::try_from(authority.validity().not_after.timestamp()).unwrap_or(0) * 1000;
-    if end_ms < kvorum_api::activity::now_ms() + files.validity().as_millis() as u64 {
+    if end_ms < kvorum_api::activity::now_ms() + files.valid.as_millis() as u64 {
         eprintln!(
             "warning: these certificates work only until their CA expires at {}; create a new CA before then",
             format_time(end_ms)

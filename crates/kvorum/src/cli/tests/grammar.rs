@@ -1,4 +1,4 @@
-//! All commands keep the grammar of CONTRIBUTING.md, and former spellings still parse.
+//! All commands keep the grammar of CONTRIBUTING.md.
 
 use clap::{Arg, Command};
 
@@ -6,15 +6,6 @@ use crate::cli::commands;
 
 /// These take the settings of a member, or the flags of etcd's programs.
 const OTHER_GRAMMARS: [&str; 5] = ["serve", "config", "etcd", "etcdctl", "etcdutl"];
-const FORMER_FLAGS: [&str; 7] = [
-    "rev",
-    "to",
-    "days",
-    "seconds",
-    "json",
-    "with-leased",
-    "mark-compacted",
-];
 
 /// Each command that the help shows, at any depth.
 fn shown_commands() -> Vec<Command> {
@@ -48,7 +39,6 @@ fn flags_and_their_values_are_named_alike() {
         for arg in command.get_arguments().filter(|arg| !arg.is_hide_set()) {
             let (flag, value) = (arg.get_long().unwrap_or_default(), placeholder(arg));
             let place = format!("{} {arg}", command.get_bin_name().unwrap_or_default());
-            assert!(!FORMER_FLAGS.contains(&flag), "{place}: a former spelling");
             assert_eq!(
                 ["at", "since", "until"].contains(&flag),
                 value == "MOMENT",
@@ -94,30 +84,16 @@ fn each_command_with_a_prefix_takes_the_flag() {
 fn help_teaches_no_former_spelling_and_calls_no_snapshot_a_backup() {
     for mut command in shown_commands() {
         let help = command.render_long_help().to_string();
-        let flags = FORMER_FLAGS.map(|flag| format!("--{flag}"));
-        let mut words = help.split(|c: char| !c.is_alphanumeric() && c != '-');
-        assert!(!words.any(|word| flags.iter().any(|flag| flag == word)), "{help}");
-        for former in ["backup restore", "cluster found", "backup.snapshot", "backup.db"] {
+        for former in ["cluster found", "backup.snapshot", "backup.db"] {
             assert!(!help.contains(former), "{help}");
         }
     }
 }
 
 #[test]
-fn former_and_implied_spellings_parse() {
+fn implied_spellings_parse() {
     for line in [
-        "get k --rev 2",
-        "export --rev 2",
-        "watch k --rev 2",
-        "diff --from 1 --to 2",
-        "undo a/ --to 1",
-        "cert client alice --days 30",
-        "bench put --seconds 5 --json",
         "lease grant 60",
-        "import file --with-leased",
-        "restore file --data-dir new --bump-revision 5 --mark-compacted",
-        "backup restore old --data-dir new --keep-revisions",
-        "backup restore old --file file --format etcd",
         "ls --prefix a/",
         "undo --prefix a/ --since 1",
         "search --prefix a/ text",

@@ -135,10 +135,6 @@ fn section(command: &Command, level: usize, shared: &[String]) -> String {
     let subcommands = command
         .get_subcommands()
         .filter(|inner| inner.get_name() != "help" && !inner.is_hide_set());
-    if name == "kvorum cluster" {
-        // Links to the former name of `cluster bootstrap` lead to its section, which comes next.
-        text += "<a id=\"kvorum-cluster-found\"></a>\n\n";
-    }
     subcommands.fold(text, |text, inner| text + &section(inner, level + 1, shared))
 }
 

@@ -28,7 +28,7 @@ async fn a_backup_of_0_3_0_has_the_roles_of_a_revision_and_of_its_end() {
     for (name, at, has_role) in [("revision", &["--at=2"][..], true), ("newest", &[], false)] {
         let mut member = Member::new(name, dir.path(), &[]);
         let target = ["--name", name, "--data-dir", text(&member.data_dir)];
-        run(&[&["backup", "restore", &from, &key][..], &target, at].concat()).await;
+        run(&[&["restore", &from, &key][..], &target, at].concat()).await;
         member.start();
         assert_eq!(records(&member.client(), 0).await[0].value, "v");
         let roles = run(&["role", "list", "--endpoints", &member.client]).await;
@@ -93,7 +93,7 @@ async fn undo_needs_no_history_and_brings_the_largest_value_back() {
     wait_for_backup(member, planned).await;
 
     let words = format!(
-        "undo --to {good} --plan-rev {planned} --yes --force --endpoints {}",
+        "undo --since {good} --plan-rev {planned} --yes --force --endpoints {}",
         member.client
     );
     let words: Vec<&str> = words.split(' ').chain(["--from", text(&to), ""]).collect();

@@ -21,7 +21,10 @@ async fn a_restricted_user_sees_and_reverts_only_its_keys() {
         shell.run(&format!("kvorum {line}")).await;
     }
     let as_ann = |line: &str| format!("kvorum {line} --user ann:pw");
-    let (diff, undo) = (format!("diff --from {good}"), format!("undo app/ --to {good}"));
+    let (diff, undo) = (
+        format!("diff --since {good}"),
+        format!("undo app/ --since {good}"),
+    );
     let plan = format!("{undo} --dry-run");
     for line in [
         "ls",

@@ -186,11 +186,11 @@ pub async fn revisions_have_times(shell: &Shell) {
             .contains("h/b")
     );
     assert_eq!(
-        shell.run(&format!("kvorum diff h/ --from {utc}")).await,
+        shell.run(&format!("kvorum diff h/ --since {utc}")).await,
         "~ h/a\t1 -> 2\n- h/b\t1\n+ h/c\t2\n"
     );
     let diff = shell
-        .json(&format!("kvorum diff h/ --from {first} --to {second}"))
+        .json(&format!("kvorum diff h/ --since {first} --until {second}"))
         .await;
     assert_eq!(
         (&diff["deleted"], &diff["differences"][0]["before"]["value"]),
@@ -217,18 +217,18 @@ pub async fn revisions_have_times(shell: &Shell) {
     refused("get h/a --at 2999-01-01T00:00:00Z")
         .await
         .failed(1, &["in the future"]);
-    refused("diff --from 999999")
+    refused("diff --since 999999")
         .await
         .failed(1, &["--since", "the newest is"]);
     refused("get h/a --at soon").await.failed(2, &["10 minutes ago"]);
-    refused(&format!("diff --from {second} --to {first}"))
+    refused(&format!("diff --since {second} --until {first}"))
         .await
         .failed(2, &["swap"]);
     shell.client.compact(second, false).await.unwrap();
     for line in [
         "get h/a --at 1h",
-        "diff h/ --from 2",
-        "undo h/ --to '1 day ago' --yes",
+        "diff h/ --since 2",
+        "undo h/ --since '1 day ago' --yes",
     ] {
         refused(line).await.failed(1, &[&second.to_string()]);
     }

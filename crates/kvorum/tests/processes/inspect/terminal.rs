@@ -20,10 +20,10 @@ pub async fn odd_keys_stay_text_and_can_be_typed(shell: &Shell) {
     let before = shell.fill(["before"], "").await;
     shell.fill(keys, value).await;
     shell.fill(["large"], &"\x1b".repeat(1 << 20)).await;
-    let watch = format!("watch --prefix o/ --rev {before} --count 5");
+    let watch = format!("watch --prefix o/ --since {} --count 5", before - 1);
     let (diff, undo) = (
-        format!("diff --from {before}"),
-        format!("undo '' --to {before} --dry-run"),
+        format!("diff --since {before}"),
+        format!("undo '' --since {before} --dry-run"),
     );
     let lines = "get --prefix o/|get --escaped 'o/\\x00'|ls o/|ls -c o/|tree o/|tree o/ --depth 2|export --prefix o/|\
                  history --escaped 'o/\\xff'|history --prefix o/|search title o/|du o/|top --limit 100";
@@ -100,7 +100,7 @@ pub async fn deleting_a_prefix_asks_and_offers_the_way_back(shell: &Shell) {
 pub async fn undo_keeps_what_changes_during_the_question(shell: &Shell) {
     let good = shell.fill(["m/a", "m/b"], "good").await;
     shell.fill(["m/a", "m/b"], "bad").await;
-    let mut terminal = Terminal::start(shell.command(&format!("kvorum undo m/ --to {good} --force")));
+    let mut terminal = Terminal::start(shell.command(&format!("kvorum undo m/ --since {good} --force")));
     terminal.wait_for("Revert 2 keys?").await;
     shell.fill(["m/b", "m/new"], "later").await;
     let (code, screen) = terminal.answer("y").await;

@@ -25,13 +25,13 @@ pub async fn nothing_is_written_without_consent(shell: &Shell) {
     let before = shell.client.status().await.unwrap().revision;
 
     let dry = shell
-        .run(&format!("kvorum undo a/ --to {good} --dry-run --yes"))
+        .run(&format!("kvorum undo a/ --since {good} --dry-run --yes"))
         .await;
     let plan = "Restore 1 key deleted since then:\n  a/deleted\tgood\n\
                 Set back 1 key changed since then:\n  a/changed\tbad -> good\n\
                 Delete 1 key created since then:\n  a/created\tbad\n";
     assert_eq!(dry.split_once('\n').unwrap().1, plan);
-    let unasked = shell.try_run(&format!("kvorum undo a/ --to {good}")).await;
+    let unasked = shell.try_run(&format!("kvorum undo a/ --since {good}")).await;
     unasked.failed(2, &["nothing was written", "--yes"]);
     assert_eq!(shell.client.status().await.unwrap().revision, before);
 
@@ -46,7 +46,7 @@ pub async fn nothing_is_written_without_consent(shell: &Shell) {
         all,
         "a/changed\tgood\na/deleted\tgood\na/same\tgood\nanother\tbad\n"
     );
-    let again = shell.run(&format!("kvorum undo a/ --to {good}")).await;
+    let again = shell.run(&format!("kvorum undo a/ --since {good}")).await;
     assert!(again.ends_with("Nothing to revert.\n"), "{again}");
 }
 
@@ -54,7 +54,9 @@ pub async fn conflicts_are_named_and_need_force(shell: &Shell) {
     let good = shell.fill(["c/once", "c/twice", "c/twice2"], "good").await;
     shell.fill(["c/once", "c/twice", "c/twice2"], "bad").await;
     shell.fill(["c/twice", "c/twice2"], "later").await;
-    let ran = shell.try_run(&format!("kvorum undo c/ --to {good} --yes")).await;
+    let ran = shell
+        .try_run(&format!("kvorum undo c/ --since {good} --yes"))
+        .await;
     ran.failed(1, &["2 keys not reverted", "--until", "--force"]);
     assert!(
         ran.stdout
@@ -63,7 +65,9 @@ pub async fn conflicts_are_named_and_need_force(shell: &Shell) {
     );
 
     let forced = shell
-        .run(&format!("kvorum undo c/twice --exact --to {good} --yes --force"))
+        .run(&format!(
+            "kvorum undo c/twice --exact --since {good} --yes --force"
+        ))
         .await;
     assert!(forced.contains("Overwrite 1 key in conflict"), "{forced}");
     assert_eq!(
@@ -78,7 +82,9 @@ pub async fn until_ends_the_mistake(shell: &Shell) {
     let end = shell.fill(["u/a"], "worse").await;
     shell.fill(["u/b", "u/new"], "later").await;
     let ran = shell
-        .try_run(&format!("kvorum undo u/ --to {good} --until {end} --yes -o json"))
+        .try_run(&format!(
+            "kvorum undo u/ --since {good} --until {end} --yes -o json"
+        ))
         .await;
     ran.failed(1, &["not reverted"]);
     let result = &serde_json::from_str::<Value>(&ran.stdout).unwrap()["result"];
@@ -89,7 +95,7 @@ pub async fn until_ends_the_mistake(shell: &Shell) {
         "u/a\tgood\nu/b\tlater\nu/new\tlater\n"
     );
     let backwards = shell
-        .try_run(&format!("kvorum undo u/ --to {end} --until {good}"))
+        .try_run(&format!("kvorum undo u/ --since {end} --until {good}"))
         .await;
     backwards.failed(2, &["before --since"]);
 }
@@ -103,7 +109,7 @@ pub async fn keys_of_ended_leases_are_named(shell: &Shell) {
     shell.run("kvorum del --prefix l/").await;
     shell.client.lease_revoke(0xa).await.unwrap();
     let ran = shell
-        .try_run(&format!("kvorum undo l/ --to {good} --yes --force"))
+        .try_run(&format!("kvorum undo l/ --since {good} --yes --force"))
         .await;
     ran.failed(1, &["1 key not reverted"]);
     assert!(
@@ -123,7 +129,7 @@ pub async fn an_interrupted_undo_is_finished(shell: &Shell) {
     shell.fill(&conflicts, "once").await;
     shell.fill(&conflicts, "twice").await;
 
-    let mut command = shell.command(&format!("kvorum undo i/ --to {good} --yes --all"));
+    let mut command = shell.command(&format!("kvorum undo i/ --since {good} --yes --all"));
     let mut undo = command
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
@@ -180,7 +186,7 @@ async fn keys_with_a_live_lease_need_their_own_flag() {
         // This key is taken between the plan and the writes.
         shell.run("kvorum put h/late me --lease a").await;
 
-        let undo = format!("kvorum undo h/ --to {good} --yes --force {source}");
+        let undo = format!("kvorum undo h/ --since {good} --yes --force {source}");
         let ran = shell.try_run(&format!("{undo} --plan-rev {planned}")).await;
         assert_eq!(ran.code, Some(1), "{ran:?}");
         assert!(ran.stderr.contains("--include-leased"), "{ran:?}");

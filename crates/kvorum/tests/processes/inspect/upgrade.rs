@@ -14,15 +14,15 @@ async fn commands_work_at_a_member_of_the_last_release() {
     shell.cluster.members.insert(0, old);
 
     shell.run("kvorum put a/b v").await;
-    for line in ["du", "top", "search v", "ls -c", "undo a/ --to 1 --yes"] {
+    for line in ["du", "top", "search v", "ls -c", "undo a/ --since 1 --yes"] {
         shell.run(&format!("kvorum {line}")).await;
     }
     shell.run("kvorum lease grant 600 --id a").await;
     shell.run("kvorum put a/lock me --lease a").await;
-    let ran = shell.try_run("kvorum undo a/ --to 1 --yes --force").await;
+    let ran = shell.try_run("kvorum undo a/ --since 1 --yes --force").await;
     let printed = ran.stdout + &ran.stderr;
     assert!(printed.contains("--include-leased"), "{printed}");
     assert_eq!(shell.run("kvorum get --prefix a/").await, "a/lock\tme\n");
-    let included = shell.run("kvorum undo a/ --to 1 --yes --include-leased").await;
+    let included = shell.run("kvorum undo a/ --since 1 --yes --include-leased").await;
     assert!(included.ends_with("Reverted 1 key.\n"), "{included}");
 }

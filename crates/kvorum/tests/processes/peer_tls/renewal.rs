@@ -25,7 +25,7 @@ async fn expiry_is_logged_and_its_metric_follows_the_renewal() {
     let _turn = turn().await;
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let certificates = dir.path().join("certs");
-    certify(&certificates, &["member", "n1", "--days", "2"]).await;
+    certify(&certificates, &["member", "n1", "--valid", "2d"]).await;
     let mut member = Member::new("n1", dir.path(), &[]);
     member.settings.extend(of_member(&certificates, "n1"));
     member.start();
