@@ -263,7 +263,9 @@ impl From<Error> for Failure {
                     None => Failure::error(message),
                 }
             }
-            Error::Compacted { .. } | Error::Protocol(_) => Failure::error(message),
+            Error::Compacted { .. } | Error::LeaseLost | Error::LockLost { .. } | Error::Protocol(_) => {
+                Failure::error(message)
+            }
         }
     }
 }

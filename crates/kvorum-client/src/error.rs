@@ -1,5 +1,6 @@
 //! Errors of calls. Above all, they tell whether a write may have taken effect.
 
+use bytes::Bytes;
 use kvorum_proto::{EtcdError, Outcome, Reason};
 use tonic::{Code, Status};
 
@@ -37,6 +38,15 @@ pub enum Error {
     Compacted {
         /// The oldest revision that can still be watched and read; 0 if the cluster has another history now.
         compact_revision: i64,
+    },
+    /// A [`Lease`](crate::Lease) of this client has ended. Get a new one.
+    #[error("the lease is lost: it was revoked, or not renewed in time")]
+    LeaseLost,
+    /// A [`Guard`](crate::Guard) no longer holds its lock or leadership, and has changed nothing.
+    #[error("the lock or leadership is lost: its key {} no longer exists", .key.escape_ascii())]
+    LockLost {
+        /// The guard's key.
+        key: Bytes,
     },
     /// An endpoint or an option is malformed.
     #[error("{0}")]

@@ -17,9 +17,7 @@ use crate::into_bytes::copied;
 use crate::proto::etcd::{request_op::Request, response_op::Response};
 use crate::proto::mvcc::KeyValue;
 use crate::proto::{election, lock};
-use crate::renewal::lease_lost;
-use crate::words::LOCK_LOST;
-use crate::{Client, Code, Committed, Condition, Error, Lease, Op, Txn, Update};
+use crate::{Client, Committed, Condition, Error, Lease, Op, Txn, Update};
 
 /// The pause between two reads of a key that the server refuses to watch.
 const POLL_PAUSE: Duration = Duration::from_millis(500);
@@ -137,7 +135,7 @@ impl Guard {
         };
         let create_revision = tokio::select! {
             biased;
-            () = lease.lost() => return Err(lease_lost()),
+            () = lease.lost() => return Err(Error::LeaseLost),
             held = held => held?,
         };
         let watcher = client.clone();
@@ -169,12 +167,8 @@ impl Guard {
         let mut answer = self.lease.client.txn(fenced.into()).await?;
         if !answer.succeeded {
             self.lease.expiry.pass();
-            return Err(Error::Rejected {
-                code: Code::FailedPrecondition,
-                message: format!(
-                    "{LOCK_LOST}: its key {} no longer exists",
-                    self.key.escape_ascii()
-                ),
+            return Err(Error::LockLost {
+                key: self.key.clone(),
             });
         }
         match answer.responses.pop().and_then(|operation| operation.response) {

@@ -4,7 +4,6 @@ use kvorum_proto::{EtcdError, Reason};
 use tonic::{Code, Status};
 
 use crate::Error;
-use crate::words::{LEASE_LOST, LOCK_LOST};
 
 /// What went wrong, for programs; see [`Error::kind`]. Only after [`ErrorKind::OutcomeUnknown`] and
 /// [`ErrorKind::Protocol`] may a write have been applied.
@@ -82,8 +81,6 @@ impl Error {
     /// ```
     pub fn kind(&self) -> ErrorKind {
         match self {
-            Error::Rejected { message, .. } if message.contains(LEASE_LOST) => ErrorKind::LeaseLost,
-            Error::Rejected { message, .. } if message.contains(LOCK_LOST) => ErrorKind::LockLost,
             Error::Rejected { message, .. } if Reason::AnswerTooLarge.is_in(message) => ErrorKind::TooLarge,
             Error::Rejected { code, message } => {
                 let known = OF_ETCD.iter().find(|(error, _)| error.is_in(message));
@@ -92,6 +89,8 @@ impl Error {
             Error::Unknown { .. } => ErrorKind::OutcomeUnknown,
             Error::Unavailable { .. } => ErrorKind::Unavailable,
             Error::Compacted { .. } => ErrorKind::Compacted,
+            Error::LeaseLost => ErrorKind::LeaseLost,
+            Error::LockLost { .. } => ErrorKind::LockLost,
             Error::Config(_) => ErrorKind::Invalid,
             Error::Protocol(_) => ErrorKind::Protocol,
         }
@@ -142,5 +141,14 @@ mod tests {
             message: refusal.message().to_owned(),
         };
         assert_eq!(error.kind(), ErrorKind::TooLarge);
+    }
+
+    #[test]
+    fn refusal_that_quotes_the_words_of_a_lost_lease_keeps_its_kind() {
+        let error = Error::Rejected {
+            code: Code::InvalidArgument,
+            message: format!("kvorum: unknown key `{}`", Error::LeaseLost),
+        };
+        assert_eq!(error.kind(), ErrorKind::Invalid);
     }
 }

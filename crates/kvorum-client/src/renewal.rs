@@ -9,8 +9,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::proto::etcd;
-use crate::words::LEASE_LOST;
-use crate::{Client, Code, Error, ErrorKind, txn};
+use crate::{Client, Error, ErrorKind, txn};
 
 /// Shortest pause between two renewals.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -141,7 +140,7 @@ impl Client {
         if sent.elapsed() > ttl / 3 {
             sent = Instant::now();
             if self.lease_keep_alive(id).await?.ttl <= 0 {
-                return Err(lease_lost());
+                return Err(Error::LeaseLost);
             }
         }
         let (revoked, is_revoked) = oneshot::channel();
@@ -220,13 +219,6 @@ impl Lease {
             _ => drop(self.revoked.send(())),
         }
         Ok(())
-    }
-}
-
-pub(crate) fn lease_lost() -> Error {
-    Error::Rejected {
-        code: Code::NotFound,
-        message: format!("{LEASE_LOST}: it was revoked, or not renewed in time"),
     }
 }
 

@@ -12,5 +12,3 @@ pub const NOT_CONNECTED: &str = "cannot connect";
 pub const SPEAKS_TLS: &str = "the server speaks TLS";
 /// Part of the error for a call whose deadline has passed while data was flowing.
 pub const STILL_TRANSFERRING: &str = "was still transferring data";
-pub(crate) const LEASE_LOST: &str = "the lease is lost";
-pub(crate) const LOCK_LOST: &str = "the lock or leadership is lost";
