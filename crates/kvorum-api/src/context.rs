@@ -1,4 +1,6 @@
-//! The metadata of a request: deadline, session, consistency, credentials, and whether it requires a leader.
+//! The context of a request: its deadline, session, consistency and credentials, and what its transport does differently.
+
+pub mod credentials;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -10,8 +12,11 @@ use kvorum_proto::Outcome;
 use tonic::{Request, Status};
 
 use crate::audit::{Proof, RequestAudit};
-use crate::errors::{ReadError, WriteError};
+use crate::errors::Cause;
 use crate::replica::handle::ReplicaHandle;
+
+/// The room that a log entry has beyond the limit on requests.
+const EXTRA_BYTES_MAX: usize = 48 * 1024;
 
 /// The first value of a header. `name` is in lower case. A request has few headers, and is asked for many that it lacks, so
 /// comparing their lengths is faster than hashing each name.
@@ -25,15 +30,15 @@ pub(crate) fn header<'a>(headers: &'a HeaderMap, name: &'static str) -> Option<&
 #[derive(Clone, Debug)]
 pub struct CertificateUser(pub Arc<str>);
 
-/// The metadata of a request.
+/// The metadata of a request, and all that [`Core`](crate::core::Core) does differently for its transport.
 #[derive(Clone)]
 pub struct Context {
     /// The deadline of the request.
     pub deadline: Instant,
     /// The client's session ID and the request's sequence number, used to deduplicate retries.
     pub session: Option<SessionRef>,
-    /// Whether the client accepts stale reads (header `kvorum-consistency: local`). Ignored by APIs that have their own
-    /// consistency field in the request.
+    /// Whether the client accepts stale reads (header `kvorum-consistency: local`). APIs that have their own field for that
+    /// overwrite it.
     pub local: bool,
     /// Whether the request fails at once if no leader is known, instead of waiting for one.
     pub require_leader: bool,
@@ -44,12 +49,19 @@ pub struct Context {
     /// Maximum number of comparisons in a transaction, and of operations in each branch. Set by APIs that have their
     /// own limit. `None` means the member's configured limit.
     pub txn_ops_max: Option<usize>,
+    /// By how much the command may exceed the limit on requests, because it was built around a stored record. At most 48 KiB count.
+    pub extra_bytes: usize,
+    /// Whether a learner refuses a linearizable read, as in etcd. The other APIs serve it.
+    pub needs_voter: bool,
+    /// Whether the transport sends a long answer while it is read. A list may then come in parts, and the answer to a
+    /// transaction or a deletion may have placeholders.
+    pub in_parts: bool,
     /// The audit record of the request.
     pub audit: RequestAudit,
 }
 
 impl Context {
-    /// Reads the metadata of a gRPC request.
+    /// Reads the metadata of a gRPC request. Its errors say that nothing was applied.
     pub fn of<T>(request: &Request<T>, handle: &ReplicaHandle) -> Result<Context, Status> {
         Context::of_grpc(request.metadata().as_ref(), request.extensions(), handle)
     }
@@ -61,7 +73,8 @@ impl Context {
     ) -> Result<Context, Status> {
         let secured = extensions.get::<Secured>();
         let certified = secured.and_then(|secured| secured.user.clone());
-        Context::of_headers(headers, extensions, handle, certified)
+        let token = credentials::token_of_grpc(headers);
+        Context::of_headers(headers, extensions, handle, token, certified)
     }
 
     /// Reads the headers and extensions of an HTTP request.
@@ -71,13 +84,15 @@ impl Context {
         handle: &ReplicaHandle,
     ) -> Result<Context, Status> {
         let certified = extensions.get::<CertificateUser>().map(|user| user.0.clone());
-        Context::of_headers(headers, extensions, handle, certified)
+        let token = credentials::token_of_http(headers);
+        Context::of_headers(headers, extensions, handle, token, certified)
     }
 
     fn of_headers(
         headers: &HeaderMap,
         extensions: &Extensions,
         handle: &ReplicaHandle,
+        token: Option<&str>,
         certified: Option<Arc<str>>,
     ) -> Result<Context, Status> {
         let wanted = timeout_of(headers);
@@ -92,19 +107,18 @@ impl Context {
             None | Some(b"linearizable") => false,
             Some(b"local") => true,
             Some(_) => {
-                return Err(Status::invalid_argument(
-                    "kvorum: kvorum-consistency must be `local` or `linearizable`",
-                ));
+                let text = "kvorum: kvorum-consistency must be `local` or `linearizable`";
+                return Err(Outcome::NotApplied.mark(Status::invalid_argument(text)));
             }
         };
-        let (token, audit) = (token(headers), RequestAudit::of(extensions));
+        let audit = RequestAudit::of(extensions);
         // The permission check normally adds the user to the audit record. Some requests end before that check, so add
         // the user here too.
-        let known = token.as_deref().filter(|_| audit.is_on());
+        let known = token.filter(|_| audit.is_on());
         if let Some(user) = known.and_then(|token| handle.tokens().user(token)) {
             audit.user(&user, Proof::Token);
         }
-        if let (None, Some(user)) = (&token, &certified) {
+        if let (None, Some(user)) = (token, &certified) {
             audit.user(user, Proof::Certificate);
         }
         Ok(Context {
@@ -112,17 +126,20 @@ impl Context {
             session,
             local,
             require_leader: requires_leader(headers),
-            token,
+            token: token.map(Arc::from),
             certified,
             txn_ops_max: None,
+            extra_bytes: 0,
+            needs_voter: false,
+            in_parts: false,
             audit,
         })
     }
 
-    /// Refuses a write if the caller requires a leader and none is known.
-    pub(crate) fn check_leader_for_write(&self, handle: &ReplicaHandle) -> Result<(), WriteError> {
+    /// Fails if the caller requires a leader and none is known.
+    pub(crate) fn check_leader(&self, handle: &ReplicaHandle) -> Result<(), Cause> {
         if self.require_leader && handle.leader() == 0 {
-            Err(WriteError::NoLeader)
+            Err(Cause::NoLeader)
         } else {
             Ok(())
         }
@@ -132,17 +149,9 @@ impl Context {
     pub(crate) fn limits(&self, handle: &ReplicaHandle) -> CommandLimits {
         let limits = handle.limits();
         CommandLimits {
+            request_bytes_max: limits.request_bytes_max + self.extra_bytes.min(EXTRA_BYTES_MAX),
             txn_ops_max: self.txn_ops_max.unwrap_or(limits.txn_ops_max),
             ..limits
-        }
-    }
-
-    /// Refuses a read if the caller requires a leader and none is known.
-    pub(crate) fn check_leader_for_read(&self, handle: &ReplicaHandle) -> Result<(), ReadError> {
-        if self.require_leader && handle.leader() == 0 {
-            Err(ReadError::NoLeader)
-        } else {
-            Ok(())
         }
     }
 }
@@ -155,14 +164,6 @@ pub fn requires_leader(headers: &HeaderMap) -> bool {
 /// Whether a login accepts a token for [status calls only](crate::core::access::status) if there is no leader.
 pub fn accepts_status_token(headers: &HeaderMap) -> bool {
     header(headers, "kvorum-status-login").is_some_and(|value| value.as_bytes() == b"true")
-}
-
-/// Reads the token from the `token` header, or else from `authorization`, and strips any `Bearer` prefix. If the header
-/// is not valid text, returns an empty token, which fails authentication.
-fn token(headers: &HeaderMap) -> Option<Arc<str>> {
-    let value = header(headers, "token").or_else(|| header(headers, "authorization"))?;
-    let value = value.to_str().unwrap_or_default();
-    Some(value.strip_prefix("Bearer ").unwrap_or(value).into())
 }
 
 /// The bit that tells a masked ID of a session from a log index.
@@ -258,25 +259,6 @@ mod tests {
         for bad in ["", "S", "5", "123456789S", "-1S", "5s", "5 S"] {
             check(bad, None);
         }
-    }
-
-    #[test]
-    fn tokens() {
-        let check = |headers: &[(&'static str, &str)], expected: Option<&str>| {
-            let mut map = HeaderMap::new();
-            for (name, value) in headers {
-                map.append(*name, value.as_bytes().try_into().unwrap());
-            }
-            assert_eq!(token(&map).as_deref(), expected, "{headers:?}");
-        };
-        check(&[], None);
-        check(&[("token", "a.1")], Some("a.1"));
-        check(&[("authorization", "a.1")], Some("a.1"));
-        check(&[("authorization", "Bearer a.1")], Some("a.1"));
-        check(&[("token", "Bearer a.1")], Some("a.1"));
-        check(&[("authorization", "b.2"), ("token", "a.1")], Some("a.1"));
-        check(&[("token", "a.1"), ("token", "b.2")], Some("a.1"));
-        check(&[("token", "ü")], Some(""));
     }
 
     #[test]

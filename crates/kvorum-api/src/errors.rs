@@ -1,150 +1,203 @@
-//! Errors of writes and linearizable reads, with etcd's codes and texts.
+//! The error of a request, from the replica to the socket. It has etcd's codes and texts, and the outcome of a write.
 
 use std::fmt;
 
 use kvorum_model::Error;
 use kvorum_node::{ReadFailure, WriteFailure};
 use kvorum_proto::{Outcome, status_of};
-use tonic::Status;
+use tonic::{Code, Status};
 
-/// Why a write failed before the state machine returned a result.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum WriteError {
-    /// The write was refused: it is invalid, not permitted, or there is no space. It was not appended to the log.
+use crate::space::advice::Refusal;
+
+/// A failed read or write.
+#[derive(Clone, Debug)]
+pub struct RequestError {
+    /// Why the request failed.
+    pub cause: Cause,
+    /// Whether a write may have been applied. `None` for a read, which cannot know what its request has written before.
+    pub outcome: Option<Outcome>,
+}
+
+/// Why a request failed.
+#[derive(Clone, Debug)]
+pub enum Cause {
+    /// The state machine has refused the request, or a check before it has: it is invalid, not permitted, or finds no space.
     Refused(Error),
+    /// The soft quota has refused a write.
+    SoftQuota(Box<Refusal>),
+    /// The disks have no room for the records of a deletion.
+    NoRoomForDeletion,
     /// No leader is known. Returned at the deadline, or at once if the caller requires a leader.
     NoLeader,
-    /// This member or the leader has too many pending requests.
-    Overloaded,
     /// The leader changed, and another entry replaced the write in the log.
     LeaderChanged,
-    /// This member is stopping and did not accept the write.
-    Stopped,
-    /// This member stopped while the write was in progress.
-    StoppedInFlight,
-    /// The write was forwarded to the leader, which became unreachable or lost its leadership before the result
-    /// arrived.
+    /// The write was forwarded to the leader, which became unreachable or lost its leadership before the result arrived.
     LeaderLost,
-    /// The deadline of the write passed.
+    /// The deadline has passed.
     TimedOut,
-}
-
-impl WriteError {
-    /// Whether the write may have been applied despite this error.
-    pub fn outcome(&self) -> Outcome {
-        use WriteError::*;
-        match self {
-            Refused(error) => Outcome::of_error(error),
-            NoLeader | Overloaded | LeaderChanged | Stopped => Outcome::NotApplied,
-            StoppedInFlight | LeaderLost | TimedOut => Outcome::Unknown,
-        }
-    }
-}
-
-impl fmt::Display for WriteError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        use WriteError::*;
-        f.write_str(match self {
-            Refused(error) => return error.fmt(f),
-            NoLeader => "etcdserver: no leader",
-            Overloaded => "etcdserver: too many requests",
-            LeaderChanged => "etcdserver: leader changed",
-            Stopped | StoppedInFlight => "etcdserver: server stopped",
-            LeaderLost => "etcdserver: request timed out, possibly due to previous leader failure",
-            TimedOut => "etcdserver: request timed out",
-        })
-    }
-}
-
-impl std::error::Error for WriteError {}
-
-impl From<WriteFailure> for WriteError {
-    fn from(failure: WriteFailure) -> Self {
-        match failure {
-            WriteFailure::NoLeader => WriteError::NoLeader,
-            WriteFailure::Overloaded => WriteError::Overloaded,
-            WriteFailure::TooLarge => WriteError::Refused(Error::RequestTooLarge),
-            WriteFailure::NoSpace => WriteError::Refused(Error::NoSpace),
-            WriteFailure::Superseded => WriteError::LeaderChanged,
-            WriteFailure::Stopping => WriteError::Stopped,
-            WriteFailure::LeaderLost => WriteError::LeaderLost,
-        }
-    }
-}
-
-/// Uses etcd's status code and text. The metadata `kvorum-outcome` says whether the write may have been applied.
-impl From<WriteError> for Status {
-    fn from(error: WriteError) -> Status {
-        let status = match &error {
-            WriteError::Refused(refusal) => status_of(refusal),
-            WriteError::Overloaded => Status::resource_exhausted(error.to_string()),
-            _ => Status::unavailable(error.to_string()),
-        };
-        error.outcome().mark(status)
-    }
-}
-
-/// Why a linearizable read could not be served.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ReadError {
-    /// No leader is known, and the caller requires one.
-    NoLeader,
-    /// No leader confirmed the read before the deadline.
-    TimedOut,
-    /// Too many reads are waiting.
+    /// This member or the leader has too many pending requests.
     Overloaded,
-    /// This member's disk is full, so the entries that the read must see cannot be applied.
-    NoSpace,
     /// This member is stopping.
     Stopped,
+    /// This member's disk is full, so the entries that a read must see cannot be applied.
+    DiskFull,
+    /// This member is a learner, and only voters serve the request.
+    Learner,
+    /// The reply of the state machine does not match the command, which is a bug.
+    UnexpectedReply,
+    /// A failure whose code and text depend on the state in which it was found, such as the refusal of a standby.
+    Worded(Status),
 }
 
-impl fmt::Display for ReadError {
+impl Cause {
+    /// The error of a write that has had no effect, and will have none.
+    pub fn not_applied(self) -> RequestError {
+        self.of_read().with_outcome(Outcome::NotApplied)
+    }
+
+    /// The error of a write that may have been applied, or may be yet.
+    pub fn in_doubt(self) -> RequestError {
+        self.of_read().with_outcome(Outcome::Unknown)
+    }
+
+    /// The error of a read.
+    pub fn of_read(self) -> RequestError {
+        RequestError {
+            cause: self,
+            outcome: None,
+        }
+    }
+}
+
+impl RequestError {
+    /// The error of a write that the state machine has refused, or a check before it.
+    pub fn refused(error: Error) -> RequestError {
+        let outcome = Outcome::of_error(&error);
+        Cause::Refused(error).of_read().with_outcome(outcome)
+    }
+
+    /// Like [`Self::refused`], for a read.
+    pub fn refused_read(error: Error) -> RequestError {
+        Cause::Refused(error).of_read()
+    }
+
+    /// The same error, for a caller that knows what has become of the whole request.
+    pub fn with_outcome(self, outcome: Outcome) -> RequestError {
+        RequestError {
+            outcome: Some(outcome),
+            ..self
+        }
+    }
+
+    /// The refusal in the terms of the state machine; `None` if the request has failed for another cause.
+    pub fn refusal(&self) -> Option<&Error> {
+        match &self.cause {
+            Cause::Refused(error) => Some(error),
+            Cause::SoftQuota(_) | Cause::NoRoomForDeletion => Some(&Error::NoSpace),
+            _ => None,
+        }
+    }
+}
+
+/// Each text about space begins with etcd's, which is what kvorum's clients search for.
+impl fmt::Display for Cause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            ReadError::NoLeader => "etcdserver: no leader",
-            ReadError::TimedOut => "etcdserver: request timed out",
-            ReadError::Overloaded => "etcdserver: too many requests",
-            ReadError::NoSpace => {
+            Cause::Refused(error) => return error.fmt(f),
+            Cause::SoftQuota(refusal) => return write!(f, "{}: {}", Error::NoSpace, refusal.reason()),
+            Cause::NoRoomForDeletion => {
+                return write!(
+                    f,
+                    "{}: a deletion takes disk space until it is compacted, and this one does not fit; delete fewer keys at a time and \
+                     compact after each deletion, as the option --in-portions of kvorum's del command does",
+                    Error::NoSpace
+                );
+            }
+            Cause::NoLeader => "etcdserver: no leader",
+            Cause::LeaderChanged => "etcdserver: leader changed",
+            Cause::LeaderLost => "etcdserver: request timed out, possibly due to previous leader failure",
+            Cause::TimedOut => "etcdserver: request timed out",
+            Cause::Overloaded => "etcdserver: too many requests",
+            Cause::Stopped => "etcdserver: server stopped",
+            Cause::DiskFull => {
                 "kvorum: this member's disk is full and its state is behind; send the request to another member"
             }
-            ReadError::Stopped => "etcdserver: server stopped",
+            Cause::Learner => "etcdserver: rpc not supported for learner",
+            Cause::UnexpectedReply => "kvorum: unexpected kind of reply from the state machine",
+            Cause::Worded(status) => status.message(),
         })
     }
 }
 
-impl std::error::Error for ReadError {}
+impl fmt::Display for RequestError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.cause.fmt(f)
+    }
+}
 
-impl From<ReadFailure> for ReadError {
-    fn from(failure: ReadFailure) -> Self {
+impl std::error::Error for RequestError {}
+
+impl From<WriteFailure> for RequestError {
+    fn from(failure: WriteFailure) -> Self {
         match failure {
-            ReadFailure::TimedOut => ReadError::TimedOut,
-            ReadFailure::Overloaded => ReadError::Overloaded,
-            ReadFailure::NoSpace => ReadError::NoSpace,
-            ReadFailure::Stopping => ReadError::Stopped,
+            WriteFailure::NoLeader => Cause::NoLeader.not_applied(),
+            WriteFailure::Overloaded => Cause::Overloaded.not_applied(),
+            WriteFailure::TooLarge => RequestError::refused(Error::RequestTooLarge),
+            WriteFailure::NoSpace => RequestError::refused(Error::NoSpace),
+            WriteFailure::Superseded => Cause::LeaderChanged.not_applied(),
+            WriteFailure::Stopping => Cause::Stopped.not_applied(),
+            WriteFailure::LeaderLost => Cause::LeaderLost.in_doubt(),
         }
     }
 }
 
-impl From<ReadError> for Status {
-    fn from(error: ReadError) -> Status {
-        match error {
-            ReadError::Overloaded => Status::resource_exhausted(error.to_string()),
-            _ => Status::unavailable(error.to_string()),
+impl From<ReadFailure> for RequestError {
+    fn from(failure: ReadFailure) -> Self {
+        let cause = match failure {
+            ReadFailure::TimedOut => Cause::TimedOut,
+            ReadFailure::Overloaded => Cause::Overloaded,
+            ReadFailure::NoSpace => Cause::DiskFull,
+            ReadFailure::Stopping => Cause::Stopped,
+        };
+        cause.of_read()
+    }
+}
+
+impl From<Status> for RequestError {
+    fn from(status: Status) -> Self {
+        RequestError {
+            outcome: Outcome::of(&status),
+            cause: Cause::Worded(status),
         }
     }
 }
 
-/// The error for a deletion that the disks have no room for. It begins with etcd's text, by which clients recognize a full store.
-pub(crate) fn no_room_for_deletion() -> Status {
-    Outcome::NotApplied.mark(Status::resource_exhausted(format!(
-        "{}: a deletion takes disk space until it is compacted, and this one does not fit; delete fewer keys at a time and \
-         compact after each deletion, as the option --in-portions of kvorum's del command does",
-        Error::NoSpace
-    )))
+/// The outcome becomes the metadata `kvorum-outcome`.
+impl From<RequestError> for Status {
+    fn from(RequestError { cause, outcome }: RequestError) -> Status {
+        let status = match cause {
+            Cause::Refused(error) => status_of(&error),
+            Cause::Worded(status) => status,
+            Cause::SoftQuota(_) | Cause::NoRoomForDeletion | Cause::Overloaded => {
+                Status::new(Code::ResourceExhausted, cause.to_string())
+            }
+            Cause::NoLeader
+            | Cause::LeaderChanged
+            | Cause::LeaderLost
+            | Cause::TimedOut
+            | Cause::Stopped
+            | Cause::DiskFull => Status::new(Code::Unavailable, cause.to_string()),
+            Cause::Learner => Status::new(Code::FailedPrecondition, cause.to_string()),
+            Cause::UnexpectedReply => Status::new(Code::Internal, cause.to_string()),
+        };
+        match outcome {
+            Some(outcome) => outcome.mark(status),
+            None => status,
+        }
+    }
 }
 
-/// The error that a learner returns for a request that only voters serve. The text is etcd's.
-pub fn not_by_learner() -> Status {
-    Status::failed_precondition("etcdserver: rpc not supported for learner")
+/// The error for a reply that does not match its command. The command has been applied.
+pub fn unexpected_reply() -> Status {
+    Cause::UnexpectedReply.in_doubt().into()
 }

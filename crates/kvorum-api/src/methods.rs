@@ -46,9 +46,9 @@ pub struct MethodInfo {
     pub(crate) leader: LeaderNeed,
     /// Whether requests pass the checks of etcd's interceptors: learner, `hasleader` and the client's version.
     pub(crate) is_etcd: bool,
-    /// Whether a learner accepts the method. The handlers of ranges also require a serializable request.
+    /// Whether a learner accepts the method. A range must also be serializable: see `Context::needs_voter`.
     pub(crate) on_learners: bool,
-    /// Whether a standby accepts the method. The handler of `Txn` also requires that it only reads.
+    /// Whether a standby accepts the method. `Core::write` refuses a transaction that writes.
     pub(crate) on_standby: bool,
     /// Whether a member accepts the method after it has lost its files.
     pub(crate) without_files: bool,

@@ -6,6 +6,7 @@ pub mod demotion;
 pub mod handle;
 pub mod local;
 pub mod mailbox;
+pub mod need;
 pub mod pending;
 pub mod site_links;
 pub mod standby_checks;

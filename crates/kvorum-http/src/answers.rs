@@ -3,42 +3,14 @@
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Response, StatusCode};
 use http_body_util::Full;
-use kvorum_api::core::Core;
 use kvorum_api::memory::budget::{Held, hold};
-use kvorum_api::replica::handle::{ReadError, WriteError};
-use kvorum_proto::{OUTCOME, Outcome, status_of};
+use kvorum_proto::{OUTCOME, Outcome};
 use serde::Serialize;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
 use crate::bodies::Failed;
 use crate::precondition;
-
-/// Converts a write error to a gRPC status for the APIs of the replaced systems. A timeout becomes `Unavailable` if no
-/// leader is known, and `DeadlineExceeded` otherwise. Unlike in etcd, the message for an oversized request states the
-/// size limit.
-pub(crate) fn write_status(core: &Core, error: WriteError) -> Status {
-    match error {
-        WriteError::TimedOut if core.handle.leader() == 0 => {
-            error.outcome().mark(Status::unavailable(error.to_string()))
-        }
-        WriteError::TimedOut => error.outcome().mark(Status::deadline_exceeded(error.to_string())),
-        WriteError::Refused(refusal) => {
-            Outcome::of_error(&refusal).mark(Status::new(status_of(&refusal).code(), core.explain(&refusal)))
-        }
-        error => error.into(),
-    }
-}
-
-/// Converts a read error to a gRPC status for the APIs of the replaced systems. A timeout becomes `Unavailable` if no
-/// leader is known, and `DeadlineExceeded` otherwise.
-pub(crate) fn read_status(core: &Core, error: ReadError) -> Status {
-    match error {
-        ReadError::TimedOut if core.handle.leader() == 0 => ReadError::NoLeader.into(),
-        ReadError::TimedOut => Status::deadline_exceeded(error.to_string()),
-        error => error.into(),
-    }
-}
 
 pub(crate) fn json_response(status: StatusCode, body: &impl Serialize) -> Response<Body> {
     let text = serde_json::to_string(body).expect("bodies are structs of numbers and strings");

@@ -1,12 +1,12 @@
 //! Calls of this member's own gRPC services on behalf of an HTTP request. They pass the same checks as a client's gRPC call.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use http::header::AUTHORIZATION;
 use http::uri::PathAndQuery;
 use http::{Extensions, HeaderMap};
 use http_body_util::{BodyExt, Full};
 use kvorum_api::audit::RequestAudit;
 use kvorum_api::context::CertificateUser;
+use kvorum_api::context::credentials::token_of_http;
 use kvorum_api::grpc::routes::Services;
 use kvorum_api::memory::budget::Held;
 use kvorum_port::Secured;
@@ -17,8 +17,6 @@ use tonic::{Code, Status};
 
 /// Size of gRPC's message prefix: a one-byte compression flag and a four-byte length.
 pub(crate) const PREFIX_BYTES: usize = 5;
-/// The word before a token in `Sec-WebSocket-Protocol` and `Authorization`.
-pub(crate) const BEARER: &str = "Bearer";
 
 /// The metadata, identity and audit record of an HTTP request, which each of its calls gets.
 #[derive(Clone)]
@@ -29,12 +27,12 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
-    pub(crate) fn of(headers: &HeaderMap, extensions: &Extensions) -> Result<Caller, Status> {
-        Ok(Caller {
-            metadata: metadata_of(headers)?,
+    pub(crate) fn of(headers: &HeaderMap, extensions: &Extensions) -> Caller {
+        Caller {
+            metadata: metadata_of(headers),
             audit: RequestAudit::of(extensions),
             certified: extensions.get().cloned(),
-        })
+        }
     }
 
     /// Calls a method with [`framed`] requests. Returns the frames of the responses, and the memory that they have reserved.
@@ -96,9 +94,9 @@ pub(crate) fn check(headers: &HeaderMap) -> Result<(), Status> {
     failed.map_or(Ok(()), Err)
 }
 
-/// Converts HTTP request headers to gRPC metadata. `Authorization` loses its `Bearer` prefix, and `Grpc-Metadata-NAME`
+/// Converts HTTP request headers to gRPC metadata. The token becomes `authorization`, and `Grpc-Metadata-NAME`
 /// becomes `NAME`. Other headers are dropped unless `HANDED_ON` lists them.
-fn metadata_of(headers: &HeaderMap) -> Result<MetadataMap, Status> {
+fn metadata_of(headers: &HeaderMap) -> MetadataMap {
     const HANDED_ON: [&str; 5] = [
         "grpc-timeout",
         "hasleader",
@@ -118,22 +116,11 @@ fn metadata_of(headers: &HeaderMap) -> Result<MetadataMap, Status> {
             metadata.append(name, value);
         }
     }
-    if let Some(token) = headers.get(AUTHORIZATION) {
-        let bad = || Status::invalid_argument("the Authorization header is not ASCII");
-        let token = bare_token(token.to_str().map_err(|_| bad())?);
-        metadata.insert(
-            "authorization",
-            MetadataValue::try_from(token).map_err(|_| bad())?,
-        );
+    if let Some(Ok(token)) = token_of_http(headers).map(MetadataValue::try_from) {
+        metadata.remove("token");
+        metadata.insert("authorization", token);
     }
-    Ok(metadata)
-}
-
-fn bare_token(text: &str) -> &str {
-    match text.split_once(' ') {
-        Some((scheme, token)) if scheme.eq_ignore_ascii_case(BEARER) => token.trim(),
-        _ => text,
-    }
+    metadata
 }
 
 #[cfg(test)]
@@ -146,7 +133,7 @@ mod tests {
         let check = |name: &'static str, value: &str, expected: Option<(&str, &str)>| {
             let mut headers = HeaderMap::new();
             headers.insert(name, value.parse().unwrap());
-            let metadata = metadata_of(&headers).unwrap();
+            let metadata = metadata_of(&headers);
             let pairs: Vec<_> = metadata
                 .as_ref()
                 .iter()
@@ -157,7 +144,8 @@ mod tests {
         check("authorization", "t.1", Some(("authorization", "t.1")));
         check("authorization", "Bearer t.1", Some(("authorization", "t.1")));
         check("authorization", "bearer  t.1 ", Some(("authorization", "t.1")));
-        check("grpc-metadata-token", "t.1", Some(("token", "t.1")));
+        check("grpc-metadata-token", "t.1", Some(("authorization", "t.1")));
+        check("token", "t.1", Some(("authorization", "t.1")));
         check("grpc-metadata-grpc-timeout", "1S", None);
         check("grpc-timeout", "1S", Some(("grpc-timeout", "1S")));
         check("kvorum-session", "1-1", Some(("kvorum-session", "1-1")));

@@ -10,7 +10,6 @@ mod health;
 mod table;
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use http::header::{ALLOW, CONTENT_ENCODING, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
@@ -20,7 +19,7 @@ use kvorum_api::core::Core;
 use kvorum_api::core::access::reads::blocking;
 use kvorum_api::grpc::routes::{Answering, HttpCall, Rest, Services};
 use kvorum_api::names::storage_version;
-use kvorum_node::Readiness;
+use kvorum_api::replica::need::Need;
 use kvorum_port::{Secured, plain};
 use kvorum_proto::Outcome;
 use kvorum_raft::Role;
@@ -212,17 +211,6 @@ fn page(core: &Core, request: &Request<Incoming>, path: &str) -> Response<Body> 
     })
 }
 
-/// Waits until this member has caught up after its start. Refuses a write at a standby.
-async fn admit(core: &Core, endpoint: Endpoint, deadline: Instant) -> Result<(), Status> {
-    if endpoint.needs_state() && !core.handle.is_ready_for(Readiness::LocalOnly) {
-        core.handle.ready_for(Readiness::LocalOnly, deadline).await?;
-    }
-    if endpoint.writes_keys() && core.handle.state().is_following() {
-        core.handle.refuse_as_standby(deadline).await?;
-    }
-    Ok(())
-}
-
 async fn answer(
     core: &Core,
     endpoint: Endpoint,
@@ -235,7 +223,10 @@ async fn answer(
     };
     let query = request.uri().query().unwrap_or("").to_owned();
     let deadline = core.handle.deadline(timeout_of(request.headers()));
-    if let Err(refused) = admit(core, endpoint, deadline).await {
+    if endpoint.needs_state()
+        && let Err(refused) = core.handle.require(Need::STATE, deadline).await
+    {
+        let refused = Status::from(refused);
         discard_body(request).await;
         return match endpoint.answers_in_text() {
             true => in_text(Err(Failed::from(refused).into())),

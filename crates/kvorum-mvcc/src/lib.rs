@@ -58,7 +58,7 @@ pub use kvorum_store::{
 pub use leases::{LeaseChange, LeaseRecord};
 pub use machine::{
     Applied, ApplyEntry, ApplyOutcome, AwaitSpace, Fatal, Founding, Maintenance, MemoryLimit, OpenError,
-    Options, Payload, RevisionEvents, StateMachine, Unread, WorkTally,
+    Options, Payload, RevisionEvents, StateMachine, Unread, WorkTally, changes_data,
 };
 pub use read::{
     HistoryPage, KeyspaceHash, Listing, Measure, Page, ReadError, ReadView, Reader, Reserve, Scan, Values,

@@ -52,6 +52,11 @@ impl Outcome {
             .insert(OUTCOME, MetadataValue::from_static(self.as_str()));
         status
     }
+
+    /// Adds the trailer to a status that has none. This is for a caller that knows what its steps without an outcome have left.
+    pub fn mark_if_missing(self, status: Status) -> Status {
+        Outcome::of(&status).unwrap_or(self).mark(status)
+    }
 }
 
 /// Why a message is not a request that the model knows.

@@ -22,6 +22,7 @@ use kvorum_api::auth::jwt::Jwt;
 use kvorum_api::context::{Context, accepts_status_token};
 use kvorum_api::core::Core;
 use kvorum_api::core::access::reads::blocking;
+use kvorum_api::errors::unexpected_reply;
 use kvorum_api::grpc::resuming::retried;
 use kvorum_api::rpc;
 
@@ -90,18 +91,18 @@ impl AuthService {
         let shown = described(&command);
         let command = Command::Auth(command);
         let by = match self.0.user(&context, Subject::Command(&command)).await {
-            Ok(user) => user.unwrap_or_else(|| "anybody (authentication is disabled)".to_owned()),
+            Ok(Some(user)) => user,
+            Ok(None) if self.0.handle.state().auth().is_enabled() => "nobody".to_owned(),
+            Ok(None) => "anybody (authentication is disabled)".to_owned(),
             Err(error) => return Err(refused(&error)),
         };
-        let applied = self.0.write(&context, command).await?;
-        match &applied.result {
-            Ok(_) => tracing::info!(%by, change = %shown, "auth: changed"),
-            Err(error) => tracing::warn!(%by, change = %shown, %error, "auth: refused"),
-        }
-        match applied.result {
-            Ok(Reply::Done) => Ok(Some(self.0.header_of(&applied))),
-            other => Err(crate::unexpected(other)),
-        }
+        let answer = self.0.write(&context, command).await.inspect_err(|error| {
+            if error.refusal().is_some() {
+                tracing::warn!(%by, change = %shown, %error, "auth: refused");
+            }
+        })?;
+        tracing::info!(%by, change = %shown, "auth: changed");
+        Ok(Some(self.0.header_of(&answer)))
     }
 
     /// Waits for a read barrier. Returns the caller's context, the auth state, and the header for the response.
@@ -191,22 +192,26 @@ impl AuthService {
                 token: random_letters()?,
                 auth_revision,
             });
-            let applied = self.0.write(context, command).await?;
-            let header = Some(self.0.header_of(&applied));
-            match applied.result {
-                Ok(Reply::Authenticated(token)) => {
-                    tracing::info!(user = %name, "auth: logged in");
-                    let token = String::from_utf8(token.0.into());
-                    let token =
-                        token.map_err(|_| Status::internal("kvorum: the token is not valid UTF-8"))?;
-                    self.0.note_login(&token, name);
-                    return Ok(pb::AuthenticateResponse { header, token });
-                }
+            let answer = match self.0.write(context, command).await {
                 // Users or roles have changed since the password check. The password may have changed, too, so it is
                 // checked again.
-                Err(Error::OldAuthRevision) if std::time::Instant::now() < context.deadline => {}
-                other => return Err(crate::unexpected(other)),
-            }
+                Err(error)
+                    if error.refusal() == Some(&Error::OldAuthRevision)
+                        && std::time::Instant::now() < context.deadline =>
+                {
+                    continue;
+                }
+                written => written?,
+            };
+            let header = Some(self.0.header_of(&answer));
+            let Reply::Authenticated(token) = answer.reply else {
+                return Err(unexpected_reply());
+            };
+            tracing::info!(user = %name, "auth: logged in");
+            let token = String::from_utf8(token.0.into());
+            let token = token.map_err(|_| Status::internal("kvorum: the token is not valid UTF-8"))?;
+            self.0.note_login(&token, name);
+            return Ok(pb::AuthenticateResponse { header, token });
         }
     }
 
@@ -243,7 +248,7 @@ impl AuthService {
         let password = match no_password {
             true => Secret::default(),
             // As in etcd, `UserAdd` ignores `hashed_password`. Only `UserChangePassword` uses that field.
-            false => self.0.handle.passwords().hash(message.password.clone()).await?,
+            false => self.hash(&message.password).await?,
         };
         let command = AuthCommand::UserAdd {
             name: message.name.clone(),
@@ -262,7 +267,7 @@ impl AuthService {
             .await?;
         let message = request.get_ref();
         let password = match message.password.is_empty() {
-            false => self.0.handle.passwords().hash(message.password.clone()).await?,
+            false => self.hash(&message.password).await?,
             true => {
                 let hash = BASE64.decode(&message.hashed_password).map_err(|_| {
                     let text = "kvorum: hashedPassword is not base64";
@@ -277,6 +282,11 @@ impl AuthService {
         };
         let header = self.change(&request, command).await?;
         Ok(pb::AuthUserChangePasswordResponse { header })
+    }
+
+    async fn hash(&self, password: &str) -> Result<Secret, Status> {
+        let hashed = self.0.handle.passwords().hash(password.to_owned()).await;
+        hashed.map_err(|status| Outcome::NotApplied.mark(status))
     }
 
     /// Checks that the caller is an administrator. Call this before hashing a password, so that unauthorized callers
@@ -428,7 +438,8 @@ impl AuthService {
         self.0
             .counted(rpc!("Auth/Authenticate"), self.log_in(request))
             .await
-            .map_err(retried)
+            // The steps without an outcome come before the write of the token.
+            .map_err(|status| retried(Outcome::NotApplied.mark_if_missing(status)))
     }
 
     pub(crate) async fn user_add(

@@ -19,6 +19,7 @@ use kvorum_api::admin::operations;
 use kvorum_api::audit::Subject;
 use kvorum_api::context::Context;
 use kvorum_api::core::Core;
+use kvorum_api::errors::unexpected_reply;
 use kvorum_api::rpc;
 use kvorum_options::Address;
 
@@ -143,11 +144,7 @@ impl ClusterService {
         let added = self
             .change(&context, AdminRequest::AddLearner(record.clone()))
             .await?;
-        let id = added.ok_or_else(|| {
-            Outcome::Unknown.mark(Status::internal(
-                "kvorum: unexpected kind of reply from the state machine",
-            ))
-        })?;
+        let id = added.ok_or_else(unexpected_reply)?;
         self.wait_for_own_record().await;
         let members = self
             .members_once(|configuration, cluster| {

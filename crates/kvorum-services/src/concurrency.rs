@@ -33,7 +33,7 @@ use kvorum_mvcc::watch::{WatchOutput, WatchRequest};
 use kvorum_proto::etcdserverpb as pb;
 use kvorum_proto::mvccpb::KeyValue;
 use kvorum_proto::site_claim::JUST_SWITCHED;
-use kvorum_proto::{EtcdError, OUTCOME, REASON, status_of};
+use kvorum_proto::{EtcdError, OUTCOME, Outcome, REASON, status_of};
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::range_request::{SortOrder, SortTarget};
 use tonic::metadata::MetadataMap;
@@ -112,6 +112,12 @@ pub(crate) fn step_failed(status: Status) -> Status {
         }
     }
     failed
+}
+
+/// The error of a request that has failed to get a lock or the leadership. It withdraws the key that it has written, so only a
+/// write of unknown outcome leaves a doubt.
+fn withdrawn(status: Status) -> Status {
+    Outcome::NotApplied.mark_if_missing(status)
 }
 
 /// `NAME/`, the prefix of all keys for the lock or election `NAME`.
@@ -357,7 +363,7 @@ impl Queues {
                 "kvorum: cannot join the queue: other requests with the same lease keep deleting the key; try again",
             ))
         };
-        self.within(caller, joined).await
+        self.within(caller, joined).await.map_err(withdrawn)
     }
 
     /// Writes a new value and lease to a key, if the key still has the create revision in `request`.
@@ -625,11 +631,11 @@ impl QueueEntry {
         let held = held.and_then(|held| held.ok_or_else(|| Status::unknown(expired)));
         if held.is_ok() {
             self.may_withdraw = false;
-        } else if let Some(withdrawn) = self.start_withdrawal() {
+        } else if let Some(withdrawal) = self.start_withdrawal() {
             // The key is usually gone before the caller gets the error. If not, the withdrawal continues.
-            let _ = tokio::time::timeout(WITHDRAWAL_TIMEOUT, withdrawn).await;
+            let _ = tokio::time::timeout(WITHDRAWAL_TIMEOUT, withdrawal).await;
         }
-        held
+        held.map_err(withdrawn)
     }
 
     /// Waits until the key is the oldest and this request is its last writer. `None` if the key was deleted.

@@ -5,8 +5,8 @@ use kvorum_api::core::Core;
 use kvorum_api::grpc::service::Service;
 use kvorum_api::rpc;
 use kvorum_node::discovery::{Size, Wanted};
+use kvorum_proto::Outcome;
 use kvorum_proto::kvorum::v1::{FoundRequest, FoundResponse, ResizeRequest, ResizeResponse};
-use kvorum_proto::{Outcome, refused};
 use tonic::{Request, Status};
 
 use kvorum_api::context::Context;
@@ -40,8 +40,7 @@ async fn resize(core: &Core, request: Request<ResizeRequest>) -> Result<ResizeRe
     let wanted = wanted.map_err(|status| Outcome::NotApplied.mark(status))?;
     let (_, cluster) = core.membership();
     if size != 0 && Size::of(&cluster).map(Size::get) != Some(size) {
-        let applied = core.write(&context, Size::set(&cluster, size)).await?;
-        applied.result.map_err(|error| refused(&error))?;
+        core.write(&context, Size::set(&cluster, size)).await?;
         tracing::info!(size, "set the size of the cluster");
     }
     let (configuration, cluster) = core.membership();

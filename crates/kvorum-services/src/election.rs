@@ -4,6 +4,7 @@
 
 use bytes::Bytes;
 use kvorum_model::KeyRange;
+use kvorum_proto::Outcome;
 use kvorum_proto::etcdserverpb as pb;
 use kvorum_proto::v3electionpb::{
     CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest,
@@ -101,11 +102,11 @@ impl ElectionService {
 }
 
 fn no_leader_key() -> Status {
-    Status::unknown("\"leader\" field must be provided")
+    Outcome::NotApplied.mark(Status::unknown("\"leader\" field must be provided"))
 }
 
 fn not_leader() -> Status {
-    Status::unknown("election: not leader")
+    Outcome::NotApplied.mark(Status::unknown("election: not leader"))
 }
 
 /// Sends the election leader's key and value to `answers`. Sends them again whenever that leader or its value

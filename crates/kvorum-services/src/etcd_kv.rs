@@ -7,7 +7,7 @@ use std::time::Duration;
 use kvorum_model::{self as model, Command, Reply};
 use kvorum_proto::convert::{delete_response, put_response, txn_response};
 use kvorum_proto::etcdserverpb::{self as pb};
-use kvorum_proto::{Outcome, Rejected, refused, status_of};
+use kvorum_proto::{Outcome, Rejected, status_of};
 use tokio_stream::Stream;
 use tonic::{Request, Response, Status};
 
@@ -17,6 +17,7 @@ use crate::range_stream::{self, RangeStream, is_streamable};
 use kvorum_api::context::{Context, requires_leader};
 use kvorum_api::core::Core;
 use kvorum_api::core::access::answers::Answer;
+use kvorum_api::errors::unexpected_reply;
 use kvorum_api::grpc::patience::Patience;
 use kvorum_api::grpc::streamed::Streamed;
 use kvorum_api::grpc::unary::Encoded;
@@ -40,6 +41,13 @@ fn bytes_around_put(txn: &model::TxnRequest) -> Option<usize> {
         .then(|| Command::Txn(txn.clone()).encoded_len() - Command::Put(put.clone()).encoded_len())
 }
 
+/// Converts a range request. It has a field of its own for the consistency, and a learner serves it only if it is serializable.
+fn parse_range(context: &mut Context, request: pb::RangeRequest) -> Result<model::RangeRequest, Rejected> {
+    context.local = request.serializable;
+    context.needs_voter = true;
+    request.try_into()
+}
+
 /// The gRPC service `etcdserverpb.KV`.
 #[derive(Clone, Debug)]
 pub struct EtcdKv(pub(crate) Core);
@@ -60,36 +68,14 @@ impl EtcdKv {
         let put = async {
             let context = Context::of(&request, &self.0.handle)?;
             let command = Command::Put(request.into_inner().into());
-            let Answer { applied, held, .. } = self.0.write_and_answer(&context, command, false).await?;
-            let header = self.0.header_of(&applied);
-            match applied.result {
-                Ok(Reply::Put(answer)) => Ok(holding(put_response(answer, header), held)),
-                other => Err(unexpected(other)),
+            let answer = self.0.write(&context, command).await?;
+            let header = self.0.header_of(&answer);
+            match answer.reply {
+                Reply::Put(put) => Ok(holding(put_response(put, header), answer.held)),
+                _ => Err(unexpected_reply()),
             }
         };
         call.end(put.await)
-    }
-
-    /// Validates a range request. For a linearizable request, also waits for the read barrier.
-    async fn prepare(
-        &self,
-        context: &Context,
-        request: pb::RangeRequest,
-    ) -> Result<model::RangeRequest, Status> {
-        let is_local = request.serializable;
-        if !is_local {
-            self.0.refuse_as_learner()?;
-        }
-        let request = model::RangeRequest::try_from(request)?;
-        request
-            .validate(&self.0.handle.limits())
-            .map_err(|error| status_of(&error))?;
-        if !is_local {
-            self.0.barrier(context).await?;
-            self.0.source_barrier(context).await?;
-        }
-        self.0.metrics.ranges.add_one();
-        Ok(request)
     }
 
     /// Serves the method `Range`. A long answer is sent while it is read.
@@ -99,9 +85,10 @@ impl EtcdKv {
     ) -> Result<Response<Encoded>, Status> {
         let call = self.0.metrics.begin_call(rpc!("KV/Range"));
         let list = async {
-            let context = Context::of(&request, &self.0.handle)?;
-            let request = self.prepare(&context, request.into_inner()).await?;
-            self.0.read(&context, request).await
+            let mut context = Context::of(&request, &self.0.handle)?;
+            context.in_parts = true;
+            let request = parse_range(&mut context, request.into_inner())?;
+            Ok::<_, Status>(self.0.read(&context, request).await?)
         };
         match list.await {
             Ok(list) if list.is_whole() => call.end(Ok(range_encoding::whole(&self.0, list.into_first()))),
@@ -113,40 +100,23 @@ impl EtcdKv {
 
     /// With `in_parts`, a large answer has placeholders.
     async fn answer_txn(&self, request: Request<pb::TxnRequest>, in_parts: bool) -> Result<Answer, Status> {
-        let context = Context::of(&request, &self.0.handle)?;
+        let mut context = Context::of(&request, &self.0.handle)?;
+        context.in_parts = in_parts;
         let is_revert = request
             .metadata()
             .get("kvorum-revert")
             .is_some_and(|value| value == "true");
         let request = request.into_inner();
-        let is_local = is_serializable(&request);
+        context.local = is_serializable(&request);
         let not_applied = |rejected: Rejected| Outcome::NotApplied.mark(rejected.into());
         let txn = model::TxnRequest::try_from(request).map_err(not_applied)?;
-        if !txn.is_read_only() {
-            if self.0.handle.state().is_following() {
-                Box::pin(self.0.handle.refuse_as_standby(context.deadline)).await?;
-            }
-            if is_revert && let Some(extra_bytes) = bytes_around_put(&txn) {
-                // Boxed, so that the future of other transactions stays small.
-                let write = Box::pin(self.0.write_larger(&context, Command::Txn(txn), extra_bytes));
-                return Ok(write.await?.into());
-            }
-            return self
-                .0
-                .write_and_answer(&context, Command::Txn(txn), in_parts)
-                .await;
+        if txn.is_read_only() {
+            return Ok(self.0.read_txn(&context, txn).await?);
         }
-        txn.validate(&self.0.handle.limits())
-            .map_err(|error| status_of(&error))?;
-        if !is_local {
-            self.0.barrier(&context).await?;
-            self.0.source_barrier(&context).await?;
+        if is_revert {
+            context.extra_bytes = bytes_around_put(&txn).unwrap_or(0);
         }
-        self.0.metrics.txns.add_one();
-        match in_parts {
-            true => self.0.read_txn_in_parts(&context, txn).await,
-            false => self.0.read_txn(&context, txn).await.map(Answer::from),
-        }
+        Ok(self.0.write(&context, Command::Txn(txn)).await?)
     }
 
     /// Serves the method `Txn`. A large answer is sent while it is read.
@@ -172,35 +142,31 @@ impl EtcdKv {
         request: Request<pb::DeleteRangeRequest>,
         in_parts: bool,
     ) -> Result<Answer, Status> {
-        let context = Context::of(&request, &self.0.handle)?;
+        let mut context = Context::of(&request, &self.0.handle)?;
+        context.in_parts = in_parts;
         let command = Command::DeleteRange(request.into_inner().into());
-        self.0.write_and_answer(&context, command, in_parts).await
+        Ok(self.0.write(&context, command).await?)
     }
 
     /// The response to a transaction or a deletion. `call` ends with its last piece.
     fn encode(&self, call: Call<'_>, answer: Result<Answer, Status>) -> Result<Response<Encoded>, Status> {
-        let Answer {
-            applied,
-            values,
-            held,
-            ..
-        } = match answer {
+        let answer = match answer {
             Ok(answer) => answer,
             Err(status) => return call.end(Err(status)),
         };
-        let header = self.0.header_of(&applied);
-        let (segments, values) = match (applied.result, values) {
-            (Ok(Reply::Txn(txn)), Some(values)) => (Segments::of_txn(txn_response(txn, header)), values),
-            (Ok(Reply::DeleteRange(delete)), Some(values)) => {
+        let (header, held) = (self.0.header_of(&answer), answer.held);
+        let (segments, values) = match (answer.reply, answer.values) {
+            (Reply::Txn(txn), Some(values)) => (Segments::of_txn(txn_response(txn, header)), values),
+            (Reply::DeleteRange(delete), Some(values)) => {
                 (Segments::of_deletion(delete_response(delete, header)), values)
             }
-            (Ok(Reply::Txn(txn)), None) => {
+            (Reply::Txn(txn), None) => {
                 return call.end(Ok(holding(Encoded::whole(txn_response(txn, header)), held)));
             }
-            (Ok(Reply::DeleteRange(delete)), None) => {
+            (Reply::DeleteRange(delete), None) => {
                 return call.end(Ok(holding(Encoded::whole(delete_response(delete, header)), held)));
             }
-            (other, _) => return call.end(Err(unexpected(other))),
+            _ => return call.end(Err(unexpected_reply())),
         };
         let length = segments.length;
         let pieces = Box::pin(segments.into_pieces(self.0.reads.clone(), values));
@@ -225,12 +191,8 @@ impl EtcdKv {
         let context = Context::of(&request, &self.0.handle)?;
         let patience = Patience::of(&request);
         let pb::CompactionRequest { revision, physical } = request.into_inner();
-        let applied = self.0.write(&context, Command::Compact(revision)).await?;
-        let header = self.0.header_of(&applied);
-        match applied.result {
-            Ok(Reply::Compact) => {}
-            other => return Err(unexpected(other)),
-        }
+        let answer = self.0.write(&context, Command::Compact(revision)).await?;
+        let header = self.0.header_of(&answer);
 
         if physical {
             // The compaction is applied, and the removal continues even if the caller stops waiting.
@@ -268,9 +230,13 @@ impl EtcdKv {
     }
 
     async fn stream(&self, request: Request<pb::RangeRequest>) -> Result<RangeStream, Status> {
-        let context = Context::of(&request, &self.0.handle)?;
-        let request = self.prepare(&context, request.into_inner()).await?;
+        let mut context = Context::of(&request, &self.0.handle)?;
+        context.in_parts = true;
+        let request = parse_range(&mut context, request.into_inner())?;
         if !is_streamable(&request) {
+            // etcd reports an invalid request first.
+            let valid = request.validate(&self.0.handle.limits());
+            valid.map_err(|error| status_of(&error))?;
             return Err(Status::unimplemented(
                 "etcdserver: RangeStream neither sorts nor filters by revision",
             ));
@@ -279,17 +245,6 @@ impl EtcdKv {
             &self.0,
             self.0.read(&context, request).await?,
         ))
-    }
-}
-
-/// Converts an unexpected command result to a gRPC error. `Err` is an ordinary failure of the command. `Ok` means that
-/// the reply's type does not match the command, and is reported as an internal error.
-pub(crate) fn unexpected(result: Result<Reply, model::Error>) -> Status {
-    match result {
-        Err(error) => refused(&error),
-        Ok(_) => Outcome::Unknown.mark(Status::internal(
-            "kvorum: unexpected kind of reply from the state machine",
-        )),
     }
 }
 

@@ -15,6 +15,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use kvorum_api::context::{Context, requires_leader};
 use kvorum_api::core::Core;
+use kvorum_api::errors::unexpected_reply;
 use kvorum_api::fair::for_this_connection;
 use kvorum_api::grpc::streamed::Streamed;
 use kvorum_api::rpc;
@@ -77,23 +78,19 @@ impl EtcdLease {
         loop {
             tries -= 1;
             let id = if asked == 0 { self.choose(&context) } else { asked };
-            let applied = self
-                .core
-                .write(&context, Command::LeaseGrant { id, ttl_s })
-                .await?;
-            let header = Some(self.core.header_of(&applied));
-            match applied.result {
-                Ok(Reply::LeaseGranted { id, ttl_s: ttl }) => {
-                    return Ok(pb::LeaseGrantResponse {
-                        header,
-                        id,
-                        ttl,
-                        error: String::new(),
-                    });
-                }
-                Err(Error::LeaseExists) if tries > 0 => {}
-                other => return Err(crate::unexpected(other)),
-            }
+            let answer = match self.core.write(&context, Command::LeaseGrant { id, ttl_s }).await {
+                Err(error) if tries > 0 && error.refusal() == Some(&Error::LeaseExists) => continue,
+                written => written?,
+            };
+            let Reply::LeaseGranted { id, ttl_s: ttl } = answer.reply else {
+                return Err(unexpected_reply());
+            };
+            return Ok(pb::LeaseGrantResponse {
+                header: Some(self.core.header_of(&answer)),
+                id,
+                ttl,
+                error: String::new(),
+            });
         }
     }
 
@@ -103,12 +100,9 @@ impl EtcdLease {
     ) -> Result<pb::LeaseRevokeResponse, Status> {
         let context = Context::of(&request, &self.core.handle)?;
         let id = request.into_inner().id;
-        let applied = self.core.revoke_lease(&context, id).await?;
-        let header = Some(self.core.header_of(&applied));
-        match applied.result {
-            Ok(Reply::LeaseRevoked) => Ok(pb::LeaseRevokeResponse { header }),
-            other => Err(crate::unexpected(other)),
-        }
+        let answer = self.core.revoke_lease(&context, id).await?;
+        let header = Some(self.core.header_of(&answer));
+        Ok(pb::LeaseRevokeResponse { header })
     }
 
     /// Renews a lease. As in etcd, the revision for the response header is read before the renewal. Otherwise, the

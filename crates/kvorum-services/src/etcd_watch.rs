@@ -29,12 +29,12 @@ use crate::{watch_encoding, watch_large};
 use kvorum_api::admin::operations::MemberIds;
 use kvorum_api::context::{Context, requires_leader};
 use kvorum_api::core::Core;
+use kvorum_api::errors::Cause;
 use kvorum_api::grpc::resuming::retried;
 use kvorum_api::grpc::streamed::Streamed;
 use kvorum_api::grpc::unary::Encoded;
 use kvorum_api::memory::budget::Held;
 use kvorum_api::metrics::WatchSend;
-use kvorum_api::replica::handle::ReadError;
 use kvorum_api::replica::watching::{StreamAnswers, StreamRequests, cancel_reason};
 use kvorum_api::rpc;
 
@@ -130,7 +130,7 @@ async fn listen(
             why = core.handle.end_of_changes(requires_leader) => why,
             why = core.handle.stall_changed(reported_stalled == Some(true)), if reported_stalled.is_some() => why,
             why = core.handle.demoted() => why,
-            _ = phase.wait_for(|phase| *phase >= Phase::Draining) => Status::from(ReadError::Stopped),
+            _ = phase.wait_for(|phase| *phase >= Phase::Draining) => Status::from(Cause::Stopped.of_read()),
         }
     };
     // Ignores a failed send: the stream has already ended.

@@ -6,7 +6,7 @@ use futures_util::stream::{self, BoxStream};
 use kvorum_model::{Command, KeyRange, MemberRecord, Reply};
 use kvorum_node::{AdminRequest, NodeStatus};
 use kvorum_proto::kvorum::v1::{self as pb, MemberSelector};
-use kvorum_proto::{EtcdError, Outcome, Reason, refused, status_of};
+use kvorum_proto::{EtcdError, Outcome, Reason};
 use tonic::{Code, Request, Response, Status};
 
 use crate::cluster::has_published;
@@ -17,6 +17,7 @@ use kvorum_api::context::{Context, requires_leader, session_id};
 use kvorum_api::core::Core;
 use kvorum_api::core::access::list::List;
 use kvorum_api::core::member_list::{joined, members};
+use kvorum_api::errors::unexpected_reply;
 use kvorum_api::grpc::streamed::Streamed;
 use kvorum_api::memory::budget::Held;
 use kvorum_api::rpc;
@@ -46,12 +47,9 @@ impl KvorumService {
         let context = Context::of(&request, &self.0.handle)?;
         let named = self.0.require_token(&context, Subject::Nothing);
         named.map_err(|status| Outcome::NotApplied.mark(status))?;
-        match self.0.write(&context, Command::Register).await?.result {
-            Ok(Reply::Registered(index)) => Ok(session_id(index, &self.0.handle)),
-            Err(error) => Err(refused(&error)),
-            Ok(_) => Err(Outcome::Unknown.mark(Status::internal(
-                "kvorum: unexpected kind of reply from the state machine",
-            ))),
+        match self.0.write(&context, Command::Register).await?.reply {
+            Reply::Registered(index) => Ok(session_id(index, &self.0.handle)),
+            _ => Err(unexpected_reply()),
         }
     }
 
@@ -347,7 +345,11 @@ impl KvorumService {
     }
 
     async fn start_export(&self, request: Request<pb::ExportRequest>) -> Result<ExportStream, Status> {
-        let context = Context::of(&request, &self.0.handle)?;
+        let context = Context {
+            local: request.get_ref().serializable,
+            in_parts: true,
+            ..Context::of(&request, &self.0.handle)?
+        };
         let request = request.into_inner();
         let range = match request.key.is_empty() && request.range_end.is_empty() {
             true => KeyRange::prefix(b""),
@@ -360,12 +362,6 @@ impl KvorumService {
             revision,
             ..Default::default()
         };
-        read.validate(&self.0.handle.limits())
-            .map_err(|error| status_of(&error))?;
-        if !request.serializable {
-            self.0.barrier(&context).await?;
-            self.0.source_barrier(&context).await?;
-        }
         let list = self.0.read(&context, read).await?;
         let revision = if revision == 0 { list.revision() } else { revision };
         Ok(export(list, revision))

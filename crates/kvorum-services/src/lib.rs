@@ -36,7 +36,6 @@ use auth::AuthService;
 use cluster::ClusterService;
 use election::ElectionService;
 use etcd_kv::EtcdKv;
-pub(crate) use etcd_kv::unexpected;
 use etcd_lease::EtcdLease;
 use etcd_watch::EtcdWatch;
 use health::HealthService;

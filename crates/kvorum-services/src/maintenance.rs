@@ -316,8 +316,7 @@ impl MaintenanceService {
                 self.require_admin(&request).await?;
             }
             if request.metadata().contains_key(SNAPSHOT_LINEARIZABLE) {
-                self.0.barrier(&context).await?;
-                self.0.source_barrier(&context).await?;
+                self.0.await_acknowledged_writes(&context).await?;
             }
             let version = storage_version(&self.0.options.etcd.version);
             let opening = stream(&self.0, request.metadata(), version);

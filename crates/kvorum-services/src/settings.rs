@@ -13,8 +13,8 @@ use kvorum_model::limits::KEY_BYTES_CEILING;
 use kvorum_model::{Command, Quotas, Setting};
 use kvorum_mvcc::{FEATURE_LEVEL, Settings};
 use kvorum_node::Upgrade;
+use kvorum_proto::Outcome;
 use kvorum_proto::kvorum::v1::{GetSettingsRequest, SetSettingsRequest, SettingsResponse, SharedSettings};
-use kvorum_proto::{Outcome, refused};
 use tonic::{Request, Status};
 
 use kvorum_api::context::Context;
@@ -45,10 +45,8 @@ async fn set(core: &Core, request: Request<SetSettingsRequest>) -> Result<Settin
         quotas::write(core, &context, wanted).await?;
     }
     for change in changes.settings {
-        let applied = core
-            .write(&context, Command::ClusterSetting(change.clone()))
+        core.write(&context, Command::ClusterSetting(change.clone()))
             .await?;
-        applied.result.map_err(|error| refused(&error))?;
         tracing::info!(?change, "changed a setting of the cluster");
     }
     Ok(response(core))

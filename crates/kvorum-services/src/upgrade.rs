@@ -6,10 +6,9 @@ use kvorum_api::core::Core;
 use kvorum_api::core::member_list::members;
 use kvorum_api::names::member_label;
 use kvorum_api::rpc;
-use kvorum_model::Command;
 use kvorum_node::{NodeStatus, Upgrade};
+use kvorum_proto::Outcome;
 use kvorum_proto::kvorum::v1::{UpgradeRequest, UpgradeResponse};
-use kvorum_proto::{Outcome, refused};
 use tonic::{Request, Response, Status};
 
 use kvorum_api::context::Context;
@@ -37,7 +36,7 @@ impl UpgradeService {
             let context = self.begin_change(&request).await?;
             let upgrade = Upgrade::of(&self.applied());
             if !upgrade.is_held {
-                self.write(&context, upgrade.hold()).await?;
+                self.0.write(&context, upgrade.hold()).await?;
             }
             let after = response(&self.applied());
             match after.held {
@@ -60,7 +59,7 @@ impl UpgradeService {
             let status = self.applied();
             let upgrade = Upgrade::of(&status);
             if let Some(raise) = upgrade.finish() {
-                self.write(&context, raise).await?;
+                self.0.write(&context, raise).await?;
             } else if upgrade.target > upgrade.level {
                 // A member with another history cannot publish its version, so upgrading it would not help.
                 if let Some(conflict) = self.0.conditions().cases(Condition::OtherHistory).first() {
@@ -93,11 +92,6 @@ impl UpgradeService {
         };
         checks.await.map_err(|status| Outcome::NotApplied.mark(status))?;
         Ok(context)
-    }
-
-    async fn write(&self, context: &Context, command: Command) -> Result<(), Status> {
-        let applied = self.0.write(context, command).await?;
-        applied.result.map(drop).map_err(|error| refused(&error))
     }
 
     /// The replica's status with the members as of the last applied entry. The published status may be older.

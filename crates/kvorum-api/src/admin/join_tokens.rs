@@ -1,7 +1,6 @@
 //! Handles administrators' requests to create, list and delete join tokens.
 
 use kvorum_model::{Command, Error, Reply, limits};
-use kvorum_mvcc::Applied;
 use kvorum_proto::kvorum::v1 as pb;
 use kvorum_proto::{Outcome, refused};
 use tonic::Status;
@@ -9,6 +8,7 @@ use tonic::Status;
 use crate::audit::Subject;
 use crate::context::Context;
 use crate::core::Core;
+use crate::errors::unexpected_reply;
 use kvorum_options::join_token::{JoinToken, hash_of};
 
 /// Callers must check [`Core::require_admin`] first.
@@ -28,7 +28,7 @@ impl Core {
         let secret = u128::from_be_bytes(secret);
         let hash = hash_of(secret);
         let command = Command::CreateJoinToken { hash, valid_ms };
-        let id = self.change_join_tokens(context, command).await?.index;
+        let id = self.change_join_tokens(context, command).await?;
         context.audit.administers(Subject::JoinToken(id));
         tracing::info!(token = id, valid_ms, "created a join token");
         Ok(JoinToken::new(id, secret, self.handle.status().cluster.uuid))
@@ -42,15 +42,13 @@ impl Core {
         Ok(())
     }
 
-    async fn change_join_tokens(&self, context: &Context, command: Command) -> Result<Applied, Status> {
+    /// Returns the log index of the change.
+    async fn change_join_tokens(&self, context: &Context, command: Command) -> Result<u64, Status> {
         self.require_join_tokens(context).await?;
-        let applied = self.write(context, command).await?;
-        match &applied.result {
-            Ok(Reply::Done) => Ok(applied),
-            Err(error) => Err(refused(error)),
-            Ok(_) => Err(Outcome::Unknown.mark(Status::internal(
-                "kvorum: unexpected kind of reply from the state machine",
-            ))),
+        let answer = self.write(context, command).await?;
+        match answer.reply {
+            Reply::Done => Ok(answer.index),
+            _ => Err(unexpected_reply()),
         }
     }
 

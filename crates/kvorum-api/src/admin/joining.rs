@@ -21,6 +21,7 @@ use crate::audit::Subject;
 use crate::context::Context;
 use crate::core::Core;
 use crate::core::member_list::{joined, members};
+use crate::errors::unexpected_reply;
 use crate::replica::handle::ReplicaHandle;
 use kvorum_options::join_token::JoinToken;
 use kvorum_options::{Address, check_name};
@@ -133,11 +134,7 @@ pub async fn at_leader(
     }
     let id = match answer {
         Ok(AdminReply::Known(id) | AdminReply::Changed(Some(id))) => id,
-        Ok(AdminReply::Changed(None) | AdminReply::TransferStarted) => {
-            return Err(Outcome::Unknown.mark(Status::internal(
-                "kvorum: unexpected kind of reply from the state machine",
-            )));
-        }
+        Ok(AdminReply::Changed(None) | AdminReply::TransferStarted) => return Err(unexpected_reply()),
         Err(error) => return Err(refusal(&error, &record.name)),
     };
     // A member enters the Raft configuration when the log entry is appended, but gets a member record only when the

@@ -90,8 +90,10 @@ impl Core {
         id: u64,
         peer_addresses: Vec<String>,
     ) -> Result<(), Status> {
-        self.barrier(context).await?;
         let refuse = |status| Err(Outcome::NotApplied.mark(status));
+        if let Err(error) = self.barrier(context).await {
+            return refuse(error.into());
+        }
         // An initial member writes its record a moment after the first election.
         let now = Instant::now();
         let give_up = now + LEADER_TIMEOUT.min(context.deadline.saturating_duration_since(now) / 2);
@@ -156,8 +158,7 @@ pub async fn change(core: &Core, request: AdminRequest, deadline: Instant) -> Re
     }
 }
 
-/// The error of a forwarded change. If the connection to the leader broke, the leader may have made the change. Without a mark,
-/// the router would report it as not applied.
+/// The error of a forwarded change. If the connection to the leader broke, the leader may have made the change.
 pub(crate) fn of_forwarded(status: Status) -> Status {
     let is_lost = std::error::Error::source(&status).is_some()
         || matches!(
@@ -165,8 +166,10 @@ pub(crate) fn of_forwarded(status: Status) -> Status {
             Code::Unknown | Code::Unavailable | Code::Cancelled | Code::Internal | Code::DeadlineExceeded
         );
     match Outcome::of(&status) {
+        Some(_) => status,
         None if is_lost => Outcome::Unknown.mark(status),
-        _ => status,
+        // The leader has refused the call before it has looked at the change.
+        None => Outcome::NotApplied.mark(status),
     }
 }
 

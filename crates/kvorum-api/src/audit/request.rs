@@ -27,7 +27,7 @@ use super::methods::{Kind, Method};
 use super::record::{self, Outcome, Proof, Record, Subject, Target};
 use super::writer::Written;
 use crate::answering::{Answering, Routed};
-use crate::errors::WriteError;
+use crate::errors::RequestError;
 
 /// Maximum time that a response waits for its audit line to be written.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -157,7 +157,7 @@ impl RequestAudit {
     }
 
     /// Records the result of a write.
-    pub(crate) fn wrote(&self, command: &Command, result: &Result<Applied, WriteError>) {
+    pub(crate) fn wrote(&self, command: &Command, result: &Result<Applied, RequestError>) {
         let Some(entry) = &self.0 else { return };
         let (is_answered, is_anonymous) = {
             let notes = entry.notes();
@@ -169,8 +169,10 @@ impl RequestAudit {
                 Ok(_) => (None, Some(applied.revision)),
                 Err(error) => (Some(refused(error)), None),
             },
-            Err(WriteError::Refused(error)) => (Some(refused(error)), None),
-            Err(error) => (Some(Refusal::new(Outcome::Failed, error)), None),
+            Err(error) => match error.refusal() {
+                Some(refusal) => (Some(refused(refusal)), None),
+                None => (Some(Refusal::new(Outcome::Failed, error)), None),
+            },
         };
         let subject = match is_answered {
             true => Subject::Command(command),
@@ -180,7 +182,7 @@ impl RequestAudit {
     }
 
     /// Records a write that cleans up after a request has ended. A request that is not answered yet keeps its own error.
-    pub(crate) fn cleaned_up(&self, command: &Command, result: &Result<Applied, WriteError>) {
+    pub(crate) fn cleaned_up(&self, command: &Command, result: &Result<Applied, RequestError>) {
         if self.0.as_ref().is_some_and(|entry| entry.notes().is_answered) {
             self.wrote(command, result);
         }

@@ -5,8 +5,8 @@
 //! checks of its own and cannot forget one. Handlers of membership requests must first call [`Core::require_user`] or
 //! [`Core::require_admin`].
 //!
-//! A token identifies the user. It is sent in the metadata field `token` or `authorization`, with or without the prefix
-//! `Bearer`. Without a token, the certificate of the connection may name the user. While authentication is off, no
+//! A token identifies the user. [`credentials`](crate::context::credentials) finds it in a request.
+//! Without a token, the certificate of the connection may name the user. While authentication is off, no
 //! user is needed. [`status`] has the login at a member without a leader.
 //!
 //! A read is checked against this member's state; a linearizable read is checked after the read barrier. A write is
@@ -28,23 +28,23 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_model::{
-    Access, AuthCommand, Caller, Command, CommandLimits, Error, KeyRange, RangeRequest, RangeResponse,
-    TxnRequest, TxnResponse,
+    Access, AuthCommand, Caller, Command, CommandLimits, Error, KeyRange, RangeRequest, TxnRequest,
 };
 use kvorum_mvcc::watch::WatchRequest;
 use kvorum_mvcc::{AuthState, LeaseRecord};
-use kvorum_proto::{Reason, refused, status_of};
+use kvorum_proto::{Outcome, Reason, refused, status_of};
 use tonic::{Code, Status};
 
+use self::answers::Answer;
 use self::list::List;
-use self::reads::Answered;
 use crate::activity::trace;
 use crate::audit::{Proof, Subject};
 use crate::auth::jwt::Jwt;
 use crate::context::Context;
 use crate::core::Core;
-use crate::errors::ReadError;
+use crate::errors::{Cause, RequestError};
 use crate::replica::local::AtRevision;
+use crate::replica::need::Need;
 pub use crate::replica::watching::MayWatch;
 
 /// Proof that this caller passed a permission check. After the read, `Core::confirm` refuses the answer if permissions
@@ -98,7 +98,7 @@ impl Core {
     }
 
     /// Waits for a read barrier if the caller's token may come from a login that this member has not applied yet.
-    pub async fn catch_up_with_login(&self, context: &Context) -> Result<(), ReadError> {
+    pub async fn catch_up_with_login(&self, context: &Context) -> Result<(), RequestError> {
         let is_ahead = |token: &str| {
             self.jwt.is_none()
                 && crate::auth::tokens::index_of(token)
@@ -279,79 +279,79 @@ impl Core {
 
 /// Methods that authorize and run reads.
 impl Core {
-    /// Begins to read a range. A long answer in key order comes in several parts, so that it can be sent while it is
-    /// read. For a linearizable read, call [`Core::barrier`] first.
-    pub async fn read(&self, context: &Context, request: RangeRequest) -> Result<List, Status> {
-        let in_parts = list::can_come_in_parts(&request);
-        self.read_as(context, request, in_parts).await
-    }
+    /// Reads a range. The read is linearizable unless the context is `local`. If the context allows it, a long answer in key order
+    /// comes in several parts, so that it can be sent while it is read.
+    pub async fn read(&self, context: &Context, request: RangeRequest) -> Result<List, RequestError> {
+        self.prepare_read(context, |limits| request.validate(limits))
+            .await?;
+        self.metrics.ranges.add_one();
 
-    /// Like [`Core::read`], but collects the answer in one part.
-    pub async fn range(
-        &self,
-        context: &Context,
-        request: RangeRequest,
-    ) -> Result<Answered<RangeResponse>, Status> {
-        Ok(self.read_as(context, request, false).await?.first)
-    }
-
-    async fn read_as(
-        &self,
-        context: &Context,
-        request: RangeRequest,
-        in_parts: bool,
-    ) -> Result<List, Status> {
         let passed = self.may_read(context, &request.range).await?;
-        let list = if !in_parts {
+        let list = if !context.in_parts || !list::can_come_in_parts(&request) {
             List::of(self.reads.whole(request, context.deadline).await?)
         } else if let Some(answered) = self.reads.whole_if_short(&request).await {
             List::of(answered?)
         } else {
             Box::pin(List::begin(self, context, passed.0.clone(), request)).await?
         };
-        self.confirm(context, passed).map_err(|error| status_of(&error))?;
+        self.confirm(context, passed)
+            .map_err(RequestError::refused_read)?;
         Ok(list)
     }
 
-    /// Runs a transaction that only reads. For a linearizable one, call [`Core::barrier`] first.
-    pub async fn read_txn(
-        &self,
-        context: &Context,
-        txn: TxnRequest,
-    ) -> Result<Answered<TxnResponse>, Status> {
-        let passed = self.may_read_txn(context, &txn).await?;
-        let answered = self.reads.txn(txn, context.deadline).await?;
-        self.confirm(context, passed).map_err(|error| status_of(&error))?;
-        Ok(answered)
+    /// Like [`Core::read`], for a transaction that only reads. Its errors say that nothing was applied, because a transaction
+    /// is a write to its client.
+    pub async fn read_txn(&self, context: &Context, txn: TxnRequest) -> Result<Answer, RequestError> {
+        let read = async {
+            self.prepare_read(context, |limits| txn.validate(limits)).await?;
+            self.metrics.txns.add_one();
+
+            let passed = self.may_read_txn(context, &txn).await?;
+            let answer = match context.in_parts {
+                true => self.reads.txn_in_parts(txn, context.deadline).await?,
+                false => self.reads.txn(txn, context.deadline).await?.into(),
+            };
+            self.confirm(context, passed)
+                .map_err(RequestError::refused_read)?;
+            Ok::<_, RequestError>(answer)
+        };
+        read.await
+            .map_err(|error| error.with_outcome(Outcome::NotApplied))
     }
 
-    /// Like [`Core::read_txn`], but a large answer has placeholders.
-    pub async fn read_txn_in_parts(
+    /// Validates a read, and waits until this member's state is as new as the caller requires.
+    pub async fn prepare_read(
         &self,
         context: &Context,
-        txn: TxnRequest,
-    ) -> Result<answers::Answer, Status> {
-        let passed = self.may_read_txn(context, &txn).await?;
-        let answer = self.reads.txn_in_parts(txn, context.deadline).await?;
-        self.confirm(context, passed).map_err(|error| status_of(&error))?;
-        Ok(answer)
+        validate: impl FnOnce(&CommandLimits) -> Result<(), Error>,
+    ) -> Result<(), RequestError> {
+        // The limit on keys is a part of the state.
+        self.handle.require(Need::STATE, context.deadline).await?;
+        if context.needs_voter && !context.local && self.handle.is_learner() {
+            return Err(Cause::Learner.of_read());
+        }
+        validate(&self.handle.limits()).map_err(RequestError::refused_read)?;
+        if !context.local {
+            self.await_acknowledged_writes(context).await?;
+        }
+        Ok(())
     }
 
-    async fn may_read_txn(&self, context: &Context, txn: &TxnRequest) -> Result<Passed, Status> {
+    async fn may_read_txn(&self, context: &Context, txn: &TxnRequest) -> Result<Passed, RequestError> {
         trace::note_txn(txn);
         // For a put, `check_txn` looks up the keys attached to the put's lease. This transaction has no puts, so a stub
         // is enough.
         let no_leases = |_| Ok::<_, Error>(Vec::new());
         let check = |auth: &AuthState, caller: Option<&Caller>| auth.check_txn(caller, txn, &no_leases);
         let permitted = self.permit(context, Subject::Txn(txn), check).await;
-        permitted.map_err(|error| status_of(&error))
+        permitted.map_err(RequestError::refused_read)
     }
 
-    async fn may_read(&self, context: &Context, range: &KeyRange) -> Result<Passed, Status> {
+    async fn may_read(&self, context: &Context, range: &KeyRange) -> Result<Passed, RequestError> {
         trace::note_key(&range.key);
         let check = |auth: &AuthState, caller: Option<&Caller>| auth.check(caller, range, Access::Read);
         let passed = self.permit(context, Subject::Range(range), check).await;
-        passed.map_err(|error| status_of(&error))
+        passed.map_err(RequestError::refused_read)
     }
 
     /// Checks whether the caller may watch a range. The watch hub checks again whenever permissions change.

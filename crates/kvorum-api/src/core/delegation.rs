@@ -10,8 +10,9 @@ use kvorum_proto::kvorum::v1::{PeerWriteRequest, PeerWriteResponse};
 use tonic::Status;
 
 use crate::core::Core;
+use crate::errors::{Cause, RequestError};
 use crate::replica::cancellation::is_caller_gone;
-use crate::replica::handle::{ReplicaHandle, WriteError};
+use crate::replica::handle::ReplicaHandle;
 
 /// Delegates a write to the leader because this member's disk is full.
 ///
@@ -25,7 +26,7 @@ pub(crate) async fn by_leader(
     caller: Option<Caller>,
     session: Option<SessionRef>,
     deadline: Instant,
-) -> Result<Applied, WriteError> {
+) -> Result<Applied, RequestError> {
     let origin = Origin::default();
     let entry = LogEntry {
         time_ms: 0,
@@ -36,7 +37,7 @@ pub(crate) async fn by_leader(
     };
     let left = deadline.saturating_duration_since(Instant::now());
     if left.is_zero() || is_caller_gone() {
-        return Err(WriteError::Refused(Error::NoSpace));
+        return Err(RequestError::refused(Error::NoSpace));
     }
     let request = PeerWriteRequest {
         hello: None,
@@ -46,16 +47,16 @@ pub(crate) async fn by_leader(
     let written = core.peers.forward_write(core.handle.leader(), request);
     let answer = match tokio::time::timeout(left, written).await {
         Ok(Ok(answer)) => answer,
-        Ok(Err(status)) if is_refusal(&status) => return Err(WriteError::Refused(Error::NoSpace)),
-        Ok(Err(_)) => return Err(WriteError::LeaderLost),
-        Err(_) => return Err(WriteError::TimedOut),
+        Ok(Err(status)) if is_refusal(&status) => return Err(RequestError::refused(Error::NoSpace)),
+        Ok(Err(_)) => return Err(Cause::LeaderLost.in_doubt()),
+        Err(_) => return Err(Cause::TimedOut.in_doubt()),
     };
     Ok(Applied {
         origin,
         index: answer.index,
         term: answer.term,
         revision: answer.revision,
-        result: Reply::decode_result(answer.result).map_err(|_| WriteError::LeaderLost)?,
+        result: Reply::decode_result(answer.result).map_err(|_| Cause::LeaderLost.in_doubt())?,
     })
 }
 

@@ -9,9 +9,8 @@ use kvorum_model::{Alarm, Caller, Command, Error, Revision};
 
 use super::Core;
 use crate::context::Context;
-use crate::errors::WriteError;
+use crate::errors::Cause;
 use crate::memory::write_queue::BYPASS_BYTES_MAX;
-use crate::space::advice::Refusal;
 use crate::space::gauge::Claim;
 use crate::space::{Fill, Limits};
 
@@ -20,25 +19,6 @@ const PATIENCE: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// During a survey, large writes wait once the store may exceed its quota by this part: one in so many bytes.
 const UNSURVEYED_PART: u64 = 10;
-
-/// Why a write was not admitted. The released [`WriteError`] has no place for the reasons of the soft quota.
-pub(super) enum NoRoom {
-    Error(WriteError),
-    SoftQuota(Box<Refusal>),
-}
-
-impl NoRoom {
-    /// Returns the error, and leaves a reason of the soft quota in `refusal`.
-    pub fn into_error(self, refusal: &mut Option<Box<Refusal>>) -> WriteError {
-        match self {
-            NoRoom::Error(error) => error,
-            NoRoom::SoftQuota(reason) => {
-                *refusal = Some(reason);
-                WriteError::Refused(Error::NoSpace)
-            }
-        }
-    }
-}
 
 /// A write that needs space.
 pub(super) struct Applicant<'a> {
@@ -74,8 +54,8 @@ impl Room {
 pub(super) enum Decision {
     Admit,
     /// The write looks again, or fails with this error when its time is up.
-    Wait(WriteError),
-    Refuse(NoRoom),
+    Wait(Cause),
+    Refuse(Cause),
 }
 
 /// A limit is too near for a quick decision.
@@ -126,14 +106,14 @@ impl Core {
     }
 
     /// Decides about a write that may reach a limit.
-    pub(super) async fn await_room(&self, write: Applicant<'_>) -> Result<Option<Claim<'_>>, NoRoom> {
+    pub(super) async fn await_room(&self, write: Applicant<'_>) -> Result<Option<Claim<'_>>, Cause> {
         let compacted = self.handle.state().facts().compacted;
         let began = Instant::now();
         let patience = PATIENCE.min(write.context.deadline.saturating_duration_since(began) / 2);
         let mut soft_quota = self.soft_quota_check(&write, patience);
 
         loop {
-            soft_quota.look_up_keys().await.map_err(NoRoom::Error)?;
+            soft_quota.look_up_keys().await?;
             let Some((claim, room)) = self.claim(write.claimed_bytes) else {
                 return Ok(None);
             };
@@ -141,7 +121,7 @@ impl Core {
             let decision = match self.check_quota(&room, write.bytes, compacted) {
                 // The charge stands still during a survey. Garbage is no reason for a refusal, so the write is only delayed.
                 Decision::Admit if waited < patience && room.depends_on_survey(write.bytes) => {
-                    Decision::Wait(WriteError::Overloaded)
+                    Decision::Wait(Cause::Overloaded)
                 }
                 Decision::Admit => soft_quota.decide(&room, waited),
                 other => other,
@@ -160,7 +140,7 @@ impl Core {
                 continue;
             }
             if waited >= patience {
-                return Err(NoRoom::Error(error));
+                return Err(error);
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -172,10 +152,10 @@ impl Core {
             return Decision::Admit;
         }
         if !room.limits.is_full_at(at_least) {
-            return Decision::Wait(WriteError::Overloaded);
+            return Decision::Wait(Cause::Overloaded);
         }
 
-        let no_space = WriteError::Refused(Error::NoSpace);
+        let no_space = Cause::Refused(Error::NoSpace);
         if room
             .surveyed_compaction
             .is_none_or(|surveyed| surveyed >= compacted)
@@ -186,7 +166,7 @@ impl Core {
             // The last compaction may have made room. A doubt raises no alarm, because the alarm would outlast it.
             return Decision::Wait(no_space);
         }
-        Decision::Refuse(NoRoom::Error(no_space))
+        Decision::Refuse(no_space)
     }
 
     /// Raises the NOSPACE alarm in the background, if `quota.alarm_stays` is set. A full disk does not raise it: space may be freed

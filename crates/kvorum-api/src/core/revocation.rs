@@ -4,19 +4,19 @@
 //! proposes large revocations one at a time, and other writes pass between them.
 
 use kvorum_model::Command;
-use kvorum_mvcc::Applied;
 
 use super::Core;
+use super::access::answers::Answer;
 use crate::context::Context;
-use crate::errors::WriteError;
+use crate::errors::{Cause, RequestError};
 
 impl Core {
     /// Revokes a lease, like [`Core::write`]. If it has many keys, the request first waits for the turn of its connection.
-    pub async fn revoke_lease(&self, context: &Context, id: i64) -> Result<Applied, WriteError> {
+    pub async fn revoke_lease(&self, context: &Context, id: i64) -> Result<Answer, RequestError> {
         let _place = if self.reads.is_large_lease(id) {
             let place = self.reads.large_revocations.place();
             let place = tokio::time::timeout_at(context.deadline.into(), place).await;
-            Some(place.map_err(|_| WriteError::Overloaded)?)
+            Some(place.map_err(|_| Cause::Overloaded.not_applied())?)
         } else {
             None
         };

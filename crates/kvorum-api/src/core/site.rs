@@ -14,7 +14,7 @@ use crate::audit::Subject;
 use crate::condition::Condition;
 use crate::context::Context;
 use crate::core::Core;
-use crate::errors::WriteError;
+use crate::errors::RequestError;
 pub use crate::names::site_name;
 use crate::replica::handle::ReplicaHandle;
 use crate::time::rfc_3339;
@@ -94,7 +94,7 @@ pub fn duplicate_of(one: &Card, other: &Card) -> Option<String> {
 
 impl Core {
     /// Proposes an order of another site, which has shown its right to that.
-    pub async fn obey(&self, context: &Context, order: Order) -> Result<(), WriteError> {
+    pub async fn obey(&self, context: &Context, order: Order) -> Result<(), RequestError> {
         context.audit.administers(Subject::Nothing);
         self.handle.order(order, context.deadline).await.map(drop)
     }
@@ -102,7 +102,7 @@ impl Core {
 
 impl ReplicaHandle {
     /// Proposes an order. Returns whether it has changed anything.
-    pub async fn order(&self, order: Order, deadline: Instant) -> Result<bool, WriteError> {
+    pub async fn order(&self, order: Order, deadline: Instant) -> Result<bool, RequestError> {
         let parts = Step::Order(order).parts(0, usize::MAX);
         Ok(self.follow(&parts[0], deadline).await?.result.is_ok())
     }

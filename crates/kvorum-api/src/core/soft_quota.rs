@@ -7,8 +7,8 @@ use bytes::Bytes;
 use kvorum_model::{Access, KeyRange, RangeRequest};
 
 use super::Core;
-use super::quota::{Applicant, Decision, NoRoom, Room};
-use crate::errors::{ReadError, WriteError};
+use super::quota::{Applicant, Decision, Room};
+use crate::errors::Cause;
 use crate::memory::write_queue::BYPASS_BYTES_MAX;
 use crate::space::advice::{Refusal, share_of};
 use crate::space::culprits::Culprits;
@@ -65,7 +65,7 @@ impl Core {
 impl SoftQuotaCheck<'_> {
     /// Decides about the write, which has `waited` so far.
     pub fn decide(&mut self, room: &Room, waited: Duration) -> Decision {
-        const WAIT: Decision = Decision::Wait(WriteError::Overloaded);
+        const WAIT: Decision = Decision::Wait(Cause::Overloaded);
         let at_least = room.fill.used_bytes + self.write.bytes;
         let possible_step = room.limits.step_at(at_least + room.unmeasured_bytes);
         if possible_step == Step::Nothing || self.puts.is_empty() || self.core.handle.state().is_following() {
@@ -122,17 +122,17 @@ impl SoftQuotaCheck<'_> {
     }
 
     /// Finds the new keys, if the decision needs them. The caller may just have created one through another member.
-    pub async fn look_up_keys(&mut self) -> Result<(), WriteError> {
+    pub async fn look_up_keys(&mut self) -> Result<(), Cause> {
         if !self.needs_keys() {
             return Ok(());
         }
         self.core
             .barrier(self.write.context)
             .await
-            .map_err(|error| match error {
-                ReadError::NoLeader | ReadError::TimedOut => WriteError::NoLeader,
-                ReadError::Overloaded | ReadError::NoSpace => WriteError::Overloaded,
-                ReadError::Stopped => WriteError::Stopped,
+            .map_err(|error| match error.cause {
+                Cause::NoLeader | Cause::TimedOut => Cause::NoLeader,
+                Cause::DiskFull => Cause::Overloaded,
+                cause => cause,
             })?;
 
         let state = self.core.handle.state().clone();
@@ -152,7 +152,7 @@ impl SoftQuotaCheck<'_> {
             .reads
             .on_thread(move || keys.into_iter().filter(is_new).collect())
             .await;
-        self.new_keys = NewKeys::Confirmed(new.map_err(|_| WriteError::Overloaded)?);
+        self.new_keys = NewKeys::Confirmed(new.map_err(|_| Cause::Overloaded)?);
         Ok(())
     }
 
@@ -171,7 +171,7 @@ impl SoftQuotaCheck<'_> {
         } else {
             refusal.hidden()
         };
-        Decision::Refuse(NoRoom::SoftQuota(Box::new(told)))
+        Decision::Refuse(Cause::SoftQuota(Box::new(told)))
     }
 
     fn may_read(&self, blame: Blame<'_>) -> bool {

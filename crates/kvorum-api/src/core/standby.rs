@@ -11,6 +11,7 @@ use tonic::{Code, Status};
 
 use crate::context::Context;
 use crate::core::Core;
+use crate::errors::RequestError;
 use crate::replica::standby_refusal::elsewhere;
 
 /// How often a read looks whether the standby has reached the source's revision.
@@ -47,14 +48,14 @@ impl Core {
         }
     }
 
-    /// Waits until this member has all changes that the source has acknowledged. A linearizable read of keys calls this after
-    /// [`Core::barrier`]. Returns at once unless the cluster is a standby.
-    pub async fn source_barrier(&self, context: &Context) -> Result<(), Status> {
-        match self.handle.state().is_following() {
+    /// Waits until this member has all acknowledged writes of keys. In a standby, those include the writes of its source.
+    pub async fn await_acknowledged_writes(&self, context: &Context) -> Result<(), RequestError> {
+        self.barrier(context).await?;
+        if self.handle.state().is_following() {
             // Boxed, so that the future of a read stays small.
-            true => Box::pin(self.wait_for_source(context.deadline)).await,
-            false => Ok(()),
+            Box::pin(self.wait_for_source(context.deadline)).await?;
         }
+        Ok(())
     }
 
     async fn wait_for_source(&self, deadline: Instant) -> Result<(), Status> {

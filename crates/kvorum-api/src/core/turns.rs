@@ -4,7 +4,7 @@ use kvorum_model::{Command, KeyRange, PutRequest, RangeRequest};
 
 use super::{Core, RECORD_OVERHEAD_BYTES};
 use crate::context::Context;
-use crate::errors::WriteError;
+use crate::errors::Cause;
 use crate::memory::write_queue::{BYPASS_BYTES_MAX, BYPASS_VISITS_MAX, NoTurn, Turn};
 use crate::space::demand::{each_put, visits};
 
@@ -79,10 +79,10 @@ impl Core {
         context: &Context,
         cost: Cost,
         request_bytes_max: usize,
-    ) -> Result<Turns, WriteError> {
+    ) -> Result<Turns, Cause> {
         let refusal = |why| match why {
-            NoTurn::Late if self.handle.leader() == 0 => WriteError::NoLeader,
-            NoTurn::Late | NoTurn::Full => WriteError::Overloaded,
+            NoTurn::Late if self.handle.leader() == 0 => Cause::NoLeader,
+            NoTurn::Late | NoTurn::Full => Cause::Overloaded,
         };
         let mut turns = Turns::default();
         if cost.bytes > BYPASS_BYTES_MAX {

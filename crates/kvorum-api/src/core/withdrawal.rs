@@ -16,7 +16,7 @@ use kvorum_mvcc::Applied;
 
 use super::{Core, delegation};
 use crate::audit::RequestAudit;
-use crate::errors::WriteError;
+use crate::errors::{Cause, RequestError};
 
 /// The pause between two attempts doubles from the first value to the second.
 const PAUSE_FIRST: Duration = Duration::from_millis(100);
@@ -39,7 +39,7 @@ impl Core {
         };
 
         audit.cleaned_up(&command, &result);
-        if let Err(error) = result.and_then(|applied| applied.result.map_err(WriteError::Refused)) {
+        if let Err(error) = result.and_then(|applied| applied.result.map_err(RequestError::refused)) {
             tracing::warn!(
                 key = %key.escape_ascii(),
                 %error,
@@ -48,7 +48,7 @@ impl Core {
         }
     }
 
-    async fn write_as_root(&self, command: &Command) -> Result<Applied, WriteError> {
+    async fn write_as_root(&self, command: &Command) -> Result<Applied, RequestError> {
         let root = Some(Caller {
             user: ROOT_USER.to_owned(),
             auth_revision: Caller::INTERNAL_REVISION,
@@ -58,8 +58,8 @@ impl Core {
             .handle
             .write(command.clone(), root.clone(), None, deadline)
             .await;
-        if result == Err(WriteError::Refused(Error::NoSpace)) && self.follows_with_full_disk() {
-            return delegation::by_leader(self, command.clone().into(), root, None, deadline).await;
+        if self.must_delegate(&result) {
+            return delegation::by_leader(self, command.clone(), root, None, deadline).await;
         }
         result
     }
@@ -82,15 +82,14 @@ fn deletion(key: Bytes, written: Revision) -> Command {
 }
 
 /// Whether a write has failed, and may succeed later.
-fn is_temporary(result: &Result<Applied, WriteError>) -> bool {
+fn is_temporary(result: &Result<Applied, RequestError>) -> bool {
+    let passes = |error: &Error| matches!(error, Error::NoSpace | Error::Corrupt);
     match result {
-        Ok(Applied {
-            result: Err(error), ..
-        })
-        | Err(WriteError::Refused(error)) => {
-            matches!(error, Error::NoSpace | Error::Corrupt)
-        }
-        Ok(_) | Err(WriteError::Stopped | WriteError::StoppedInFlight) => false,
-        Err(_) => true,
+        Ok(applied) => applied.result.as_ref().is_err_and(passes),
+        Err(error) => match &error.cause {
+            Cause::Refused(refusal) => passes(refusal),
+            Cause::Stopped => false,
+            _ => true,
+        },
     }
 }

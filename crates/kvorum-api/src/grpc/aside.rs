@@ -29,13 +29,14 @@ use tonic::body::Body;
 use self::refusals::{Call, REFUSAL_DELAY, Refusals};
 use crate::context::{requires_leader, timeout_of};
 use crate::core::Core;
+use crate::errors::Cause;
 use crate::grpc::go_retry;
 use crate::grpc::received::Received;
 use crate::grpc::unary;
 use crate::methods::leader_need::LeaderNeed;
 use crate::methods::{MethodInfo, Shape};
 use crate::metrics::Metrics;
-use crate::replica::handle::{ReplicaHandle, WriteError};
+use crate::replica::handle::ReplicaHandle;
 
 /// A member steps aside when it has had no leader for this many election timeouts.
 const ELECTION_TIMEOUTS: u32 = 2;
@@ -97,7 +98,7 @@ impl StepAside {
         let (mut head, mut body) = request.into_parts();
         let framed = match unary::read_framed(&head.headers, &mut body, candidate.message_bytes_max).await {
             Ok(framed) => framed,
-            Err(status) => return Screened::Answered(status.into_http()),
+            Err(status) => return Screened::Answered(unary::unreceived(status).into_http()),
         };
         let arrived = Instant::now();
         if self
@@ -109,7 +110,7 @@ impl StepAside {
                 return Screened::Answered(go_retry::never_sent());
             }
             // Only the audit log sees this status.
-            let mut response = Status::from(WriteError::NoLeader).into_http();
+            let mut response = Status::from(Cause::NoLeader.not_applied()).into_http();
             response.extensions_mut().insert(RefusedStream);
             return Screened::Answered(response);
         }

@@ -136,7 +136,7 @@ impl GoCall {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::errors::WriteError;
+    use crate::errors::{Cause, RequestError};
 
     #[test]
     fn only_a_write_that_was_not_applied_and_can_succeed_is_retried() {
@@ -144,18 +144,15 @@ mod tests {
         let kinds = [Retried::LeaderErrors, Retried::Temporary, Retried::Switchover];
         for (status, expected) in [
             (Outcome::NotApplied.mark(sealed), [false, false, true]),
-            (WriteError::Stopped.into(), [false, true, true]),
-            (WriteError::NoLeader.into(), [true; 3]),
-            (WriteError::LeaderChanged.into(), [true; 3]),
+            (Cause::Stopped.not_applied().into(), [false, true, true]),
+            (Cause::NoLeader.not_applied().into(), [true; 3]),
+            (Cause::LeaderChanged.not_applied().into(), [true; 3]),
+            (Cause::LeaderChanged.in_doubt().into(), [false; 3]),
+            (Cause::TimedOut.in_doubt().into(), [false; 3]),
+            (Cause::LeaderLost.in_doubt().into(), [false; 3]),
+            (Cause::Stopped.in_doubt().into(), [false; 3]),
             (
-                Outcome::Unknown.mark(WriteError::LeaderChanged.into()),
-                [false; 3],
-            ),
-            (WriteError::TimedOut.into(), [false; 3]),
-            (WriteError::LeaderLost.into(), [false; 3]),
-            (WriteError::StoppedInFlight.into(), [false; 3]),
-            (
-                WriteError::Refused(kvorum_model::Error::PermissionDenied).into(),
+                RequestError::refused(kvorum_model::Error::PermissionDenied).into(),
                 [false; 3],
             ),
         ] {

@@ -8,7 +8,7 @@ use tonic::{Request, Status};
 
 use crate::context::timeout_of;
 use crate::core::Core;
-use crate::errors::ReadError;
+use crate::errors::Cause;
 
 /// How long a caller is willing to wait.
 #[derive(Clone, Copy, Debug)]
@@ -40,7 +40,7 @@ impl Patience {
             // The deadline comes first, so that `work` begins no further step for a caller that has given up.
             () = late => Err(Status::deadline_exceeded("context deadline exceeded")),
             result = work => Ok(result),
-            _ = phase.wait_for(|phase| *phase >= Phase::Draining) => Err(ReadError::Stopped.into()),
+            _ = phase.wait_for(|phase| *phase >= Phase::Draining) => Err(Cause::Stopped.of_read().into()),
         }
     }
 }

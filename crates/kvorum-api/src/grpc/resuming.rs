@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use kvorum_node::Readiness;
 use tonic::{Code, Status};
 
-use crate::errors::{ReadError, WriteError};
+use crate::errors::Cause;
 use crate::grpc::streamed::{LEADERLESS_ELECTION_TIMEOUTS, election_timeout_of};
 use crate::replica::handle::ReplicaHandle;
 
@@ -45,8 +45,8 @@ impl ResumingCall {
             }
         } else if replica.is_ready() {
             let refusal: Status = match self.is_write {
-                true => WriteError::NoLeader.into(),
-                false => ReadError::NoLeader.into(),
+                true => Cause::NoLeader.not_applied().into(),
+                false => Cause::NoLeader.of_read().into(),
             };
             if is_leaderless_for_long(replica) {
                 return Err(refusal);

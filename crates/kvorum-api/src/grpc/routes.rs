@@ -26,7 +26,7 @@ pub use crate::answering::{Answering, GrpcAnswering, HttpCall, Routed};
 use crate::audit::{self, Audit, RequestAudit};
 use crate::context::{accepts_status_token, header, requires_leader, timeout_of};
 use crate::core::Core;
-use crate::errors::{ReadError, WriteError, not_by_learner};
+use crate::errors::Cause;
 use crate::grpc::aside::{Candidate, Screened, StepAside};
 use crate::grpc::go_retry::{GoCall, client_version, refuse_unserved};
 use crate::grpc::received::Received;
@@ -37,6 +37,7 @@ use crate::memory::{Admitted, ClientMemory};
 use crate::methods::{MethodInfo, Shape, Start, Traced, describe};
 use crate::metrics::Metrics;
 use crate::replica::handle::ReplicaHandle;
+use crate::replica::need::Need;
 
 /// Answers requests that are not gRPC.
 pub trait Rest: Send + Sync {
@@ -134,12 +135,12 @@ impl Services {
             return Ok(());
         }
         if !method.on_learners && replica.is_learner() {
-            return Err(Outcome::NotApplied.mark(not_by_learner()));
+            return Err(Cause::Learner.not_applied().into());
         }
         if replica.leader() == 0 && requires_leader(headers) && !method.resumes {
             return Err(match method.is_write {
-                true => WriteError::NoLeader.into(),
-                false => ReadError::NoLeader.into(),
+                true => Cause::NoLeader.not_applied().into(),
+                false => Cause::NoLeader.of_read().into(),
             });
         }
         Ok(())
@@ -183,15 +184,16 @@ impl Services {
         method: &MethodInfo,
         request: Request<Received>,
     ) -> GrpcAnswering {
-        let wanted = match method.start {
+        let readiness = match method.start {
             Start::Always => return table.call(request),
             Start::Local | Start::AtOnce => Readiness::LocalOnly,
             Start::Confirmed => Readiness::Ready,
         };
-        let replica = self.0.replica.as_ref();
-        let on_standby = method.on_standby;
-        let may_refuse = move |replica: &ReplicaHandle| !on_standby && replica.state().is_following();
-        let behind = replica.filter(|replica| !replica.is_ready_for(wanted) || may_refuse(replica));
+        let need = Need {
+            readiness,
+            primary: !method.on_standby,
+        };
+        let behind = self.0.replica.as_ref().filter(|replica| !replica.meets(need));
         let Some(replica) = behind.cloned() else {
             return table.call(request);
         };
@@ -207,15 +209,10 @@ impl Services {
         let (services, name) = (self.clone(), table.name);
         Box::pin(async move {
             let deadline = replica.deadline(timeout_of(request.headers()));
-            if let Err(refused) = replica.ready_for(wanted, deadline).await
+            if let Err(refused) = replica.require(need, deadline).await
                 && !answers_anyway(&replica)
             {
-                return Ok(refused.into_http());
-            }
-            if may_refuse(&replica)
-                && let Err(refused) = replica.refuse_as_standby(deadline).await
-            {
-                return Ok(refused.into_http());
+                return Ok(Status::from(refused).into_http());
             }
             let table = services.find(name).expect("it was found before");
             table.call(request).await
@@ -586,16 +583,16 @@ fn too_many_streams(open: usize) -> Response<Body> {
     let status = Status::resource_exhausted(format!(
         "{}: this connection has {open} streams and requests open, which is its share of the member's memory; \
          close unused streams, or raise KVORUM_MEMORY_BUDGET",
-        WriteError::Overloaded
+        Cause::Overloaded
     ));
     Outcome::NotApplied.mark(status).into_http()
 }
 
 fn too_many_requests(is_grpc: bool) -> Response<Body> {
     if is_grpc {
-        return Status::from(WriteError::Overloaded).into_http();
+        return Status::from(Cause::Overloaded.not_applied()).into_http();
     }
-    let mut response = plain(429, format!("{}\n", WriteError::Overloaded));
+    let mut response = plain(429, format!("{}\n", Cause::Overloaded));
     let outcome = http::HeaderValue::from_static(Outcome::NotApplied.as_str());
     response.headers_mut().insert(kvorum_proto::OUTCOME, outcome);
     response

@@ -288,7 +288,8 @@ impl Table {
 
 fn decoded<Q: Message + Default>(request: Request<Bytes>) -> Result<Request<Q>, Status> {
     let (metadata, extensions, message) = request.into_parts();
-    Ok(Request::from_parts(metadata, extensions, decode(message)?))
+    let message = decode(message).map_err(unary::unreceived)?;
+    Ok(Request::from_parts(metadata, extensions, message))
 }
 
 fn encoded<A: 'static>(

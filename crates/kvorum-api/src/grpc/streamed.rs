@@ -12,7 +12,7 @@ use tonic::{Code, Response, Status};
 use crate::activity::open_stream::OpenStream;
 use crate::activity::trace;
 use crate::core::Core;
-use crate::errors::ReadError;
+use crate::errors::Cause;
 use crate::methods::rpc::Rpc;
 use crate::metrics::{Call, Metrics};
 use crate::replica::handle::ReplicaHandle;
@@ -103,7 +103,7 @@ where
             Poll::Pending => {
                 let leaderless = self.leaderless.as_mut();
                 match leaderless.map(|leaderless| leaderless.as_mut().poll(context)) {
-                    Some(Poll::Ready(())) => Some(Err(ReadError::NoLeader.into())),
+                    Some(Poll::Ready(())) => Some(Err(Cause::NoLeader.of_read().into())),
                     _ => return Poll::Pending,
                 }
             }

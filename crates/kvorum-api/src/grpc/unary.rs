@@ -12,6 +12,7 @@ use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue};
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use http_body_util::BodyExt;
+use kvorum_proto::Outcome;
 use kvorum_proto::codec::{PREFIX_BYTES, announced_bytes};
 use prost::Message;
 use tokio_stream::Stream;
@@ -34,13 +35,21 @@ pub(crate) async fn receive(
     bytes_max: Option<usize>,
 ) -> Result<Request<Bytes>, Status> {
     let (head, mut body) = request.into_parts();
-    let mut received = read_framed(&head.headers, &mut body, bytes_max).await?;
+    let mut received = read_framed(&head.headers, &mut body, bytes_max)
+        .await
+        .map_err(unreceived)?;
     received.advance(PREFIX_BYTES);
     Ok(Request::from_parts(
         MetadataMap::from_headers(head.headers),
         head.extensions,
         received,
     ))
+}
+
+/// The error for a request whose message cannot be read or decoded, so that no handler has seen it.
+#[cold]
+pub(crate) fn unreceived(status: Status) -> Status {
+    Outcome::NotApplied.mark(status)
 }
 
 /// Reads a body that is one message, and returns it with its prefix.

@@ -28,7 +28,7 @@ use tokio::time::Sleep;
 use tonic::{Code, Status};
 
 use crate::activity::trace;
-use crate::errors::WriteError;
+use crate::errors::Cause;
 use crate::memory::budget::{Budget, Reserved};
 use crate::memory::uploads::{Upload, Uploads};
 use crate::memory::write_queue::{NoTurn, Turn, WriteQueue, bytes_for_visits};
@@ -244,7 +244,7 @@ impl<B: Body> Arriving<B> {
         refused.add_one();
         self.upload = None;
         self.is_refused = true;
-        Err(Status::from(WriteError::Overloaded).into())
+        Err(Status::from(Cause::Overloaded.not_applied()).into())
     }
 }
 

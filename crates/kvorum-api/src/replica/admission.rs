@@ -10,7 +10,7 @@ use std::time::Duration;
 use kvorum_node::NodeStatus;
 
 use super::handle::ReplicaHandle;
-use crate::errors::ReadError;
+use crate::errors::Cause;
 use crate::memory::write_queue::Turn;
 use crate::mutex::lock;
 use crate::space::gauge::Claim;
@@ -93,7 +93,7 @@ async fn release_abandoned(handle: ReplicaHandle) {
 /// Waits until this member has applied all that is committed, and then the rest of its log.
 async fn await_log(handle: &ReplicaHandle) {
     while let Err(error) = handle.read_barrier(handle.deadline(None)).await {
-        if matches!(error, ReadError::Stopped | ReadError::NoSpace) {
+        if matches!(error.cause, Cause::Stopped | Cause::DiskFull) {
             return;
         }
         tokio::time::sleep(POLL_INTERVAL).await;

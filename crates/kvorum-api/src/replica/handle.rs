@@ -20,7 +20,7 @@ use tonic::Status;
 use crate::auth::passwords::Passwords;
 use crate::auth::tokens::Tokens;
 use crate::condition::{Condition, Noted};
-pub use crate::errors::{ReadError, WriteError};
+use crate::errors::{Cause, RequestError};
 use crate::replica::admission::AbandonedWrites;
 use crate::replica::demotion::Demotion;
 use crate::replica::local::LocalState;
@@ -135,7 +135,7 @@ struct Shared {
     is_learner: AtomicBool,
     key_bytes_max: AtomicU64,
     /// `(readiness, is_stranded)`. A member is stranded if it needs a leader to catch up after its start, and has had
-    /// none for four election timeouts. [`ReplicaHandle::ready_for`] then returns at once.
+    /// none for four election timeouts. [`ReplicaHandle::require`] then returns at once.
     standing: watch::Sender<(Readiness, bool)>,
     /// Since when no leader is known; `None` while one is.
     leaderless_since: watch::Sender<Option<Instant>>,
@@ -509,7 +509,7 @@ impl ReplicaHandle {
     ///
     /// # Errors
     /// `Unavailable` if `deadline` passes, or this member needs a leader and has had none for four election timeouts.
-    pub async fn ready_for(&self, wanted: Readiness, deadline: Instant) -> Result<(), Status> {
+    pub(crate) async fn ready_for(&self, wanted: Readiness, deadline: Instant) -> Result<(), Status> {
         let mut standing = self.0.standing.subscribe();
         let settled = standing.wait_for(|(readiness, is_stranded)| *readiness >= wanted || *is_stranded);
         // Ignore why the wait ended: the readiness is checked again below, even after a timeout.
@@ -583,14 +583,14 @@ impl ReplicaHandle {
     ///
     /// # Errors
     /// The write is refused, too many requests wait, the leader is missing or changes, this member stops, or `deadline`
-    /// passes. If [`WriteError::outcome`] is unknown, the write may still take effect.
+    /// passes. If [`RequestError::outcome`] is unknown, the write may still take effect.
     pub async fn write(
         &self,
         command: Command,
         caller: Option<Caller>,
         session: Option<SessionRef>,
         deadline: Instant,
-    ) -> Result<Applied, WriteError> {
+    ) -> Result<Applied, RequestError> {
         self.propose_and_read(&self.limits(), command, caller, session, deadline)
             .await
     }
@@ -603,16 +603,16 @@ impl ReplicaHandle {
         caller: Option<Caller>,
         session: Option<SessionRef>,
         deadline: Instant,
-    ) -> Result<Applied, WriteError> {
+    ) -> Result<Applied, RequestError> {
         let (command, mut unread) = (SizedCommand::new(&command), None);
         let applied = self
             .propose(limits, command, caller.as_ref(), session, deadline, &mut unread)
             .await?;
         let Some(unread) = unread else { return Ok(applied) };
         let read = crate::blocking::blocking(move || unread.read(&|_| ANSWER_BYTES_MAX)).await;
-        read.map_err(|_| WriteError::StoppedInFlight)?.map_err(|error| {
+        read.map_err(|_| Cause::Stopped.in_doubt())?.map_err(|error| {
             tracing::warn!(%error, "cannot read the answer to an applied write");
-            WriteError::TimedOut
+            Cause::TimedOut.in_doubt()
         })
     }
 
@@ -626,17 +626,18 @@ impl ReplicaHandle {
         session: Option<SessionRef>,
         deadline: Instant,
         unread: &mut Option<Box<Unread>>,
-    ) -> Result<Applied, WriteError> {
-        command.validate(limits).map_err(WriteError::Refused)?;
+    ) -> Result<Applied, RequestError> {
+        command.validate(limits).map_err(RequestError::refused)?;
         // Most commands have no level, and need no view of the state.
         if command.command().feature_level().is_some() && !self.state().cluster().can_read(command.command())
         {
-            return Err(WriteError::Refused(kvorum_model::Error::FeatureLevelTooLow));
+            return Err(RequestError::refused(kvorum_model::Error::FeatureLevelTooLow));
         }
-        let wait =
-            self.0
-                .pending
-                .register(Kind::Write, deadline, WriteError::Overloaded, WriteError::Stopped)?;
+        let wait = self
+            .0
+            .pending
+            .register(Kind::Write, deadline)
+            .map_err(Cause::not_applied)?;
         let Identity {
             member_id: member,
             boot,
@@ -654,7 +655,7 @@ impl ReplicaHandle {
         };
         if let Err(Full) = self.0.submit.write(write) {
             wait.discard();
-            return Err(WriteError::Overloaded);
+            return Err(Cause::Overloaded.not_applied());
         }
         match wait.await {
             Answer::Write(result) => result,
@@ -667,7 +668,7 @@ impl ReplicaHandle {
     ///
     /// # Errors
     /// As [`Self::write`].
-    pub async fn follow(&self, part: &[u8], deadline: Instant) -> Result<Applied, WriteError> {
+    pub async fn follow(&self, part: &[u8], deadline: Instant) -> Result<Applied, RequestError> {
         let command = Command::StandbyPart(part.to_vec().into());
         self.write(command, None, None, deadline).await
     }
@@ -706,16 +707,20 @@ impl ReplicaHandle {
     }
 
     /// Waits until [`Self::state`] contains every write that any member acknowledged before this call.
-    pub async fn read_barrier(&self, deadline: Instant) -> Result<(), ReadError> {
-        let wait =
-            self.0
-                .pending
-                .register(Kind::Read, deadline, ReadError::Overloaded, ReadError::Stopped)?;
+    pub async fn read_barrier(&self, deadline: Instant) -> Result<(), RequestError> {
+        let wait = self
+            .0
+            .pending
+            .register(Kind::Read, deadline)
+            .map_err(Cause::of_read)?;
         let read = Read {
             id: wait.id(),
             deadline: earlier(deadline),
         };
-        self.0.submit.read(read).map_err(|Full| ReadError::Overloaded)?;
+        self.0
+            .submit
+            .read(read)
+            .map_err(|Full| Cause::Overloaded.of_read())?;
         match wait.await {
             Answer::Read(result) => result,
             _ => unreachable!("the answer to a read has another type"),
@@ -728,11 +733,12 @@ impl ReplicaHandle {
         ask: LeaseAsk,
         lease: i64,
         deadline: Instant,
-    ) -> Result<LeaseAnswer, ReadError> {
-        let wait =
-            self.0
-                .pending
-                .register(Kind::Lease, deadline, ReadError::Overloaded, ReadError::Stopped)?;
+    ) -> Result<LeaseAnswer, RequestError> {
+        let wait = self
+            .0
+            .pending
+            .register(Kind::Lease, deadline)
+            .map_err(Cause::of_read)?;
         let question = Lease {
             id: wait.id(),
             lease,
@@ -742,7 +748,7 @@ impl ReplicaHandle {
         self.0
             .submit
             .lease(question)
-            .map_err(|Full| ReadError::Overloaded)?;
+            .map_err(|Full| Cause::Overloaded.of_read())?;
         match wait.await {
             Answer::Lease(result) => result,
             _ => unreachable!("the answer to a lease request has another type"),
@@ -754,7 +760,8 @@ impl ReplicaHandle {
         let wait = self
             .0
             .pending
-            .register(Kind::Admin, deadline, AdminError::Busy, AdminError::Busy)?;
+            .register(Kind::Admin, deadline)
+            .map_err(|_| AdminError::Busy)?;
         let admin = Admin {
             id: wait.id(),
             request,

@@ -21,7 +21,7 @@ use rustc_hash::FxHashMap;
 use tokio::sync::Notify;
 
 use crate::activity::trace;
-use crate::errors::{ReadError, WriteError};
+use crate::errors::{Cause, RequestError};
 use crate::replica::cancellation::{Cancellation, Cancellations};
 
 /// A wait ends this long after its deadline, so that one check serves all deadlines in that time.
@@ -40,11 +40,11 @@ pub fn set_worker(shard: usize) {
 /// The answer for a waiting caller.
 #[derive(Debug)]
 pub(crate) enum Answer {
-    Write(Result<Applied, WriteError>),
+    Write(Result<Applied, RequestError>),
     /// The write is applied, and its caller reads the answer.
     Unread(Box<Unread>),
-    Read(Result<(), ReadError>),
-    Lease(Result<LeaseAnswer, ReadError>),
+    Read(Result<(), RequestError>),
+    Lease(Result<LeaseAnswer, RequestError>),
     Admin(Result<AdminReply, AdminError>),
 }
 
@@ -59,18 +59,18 @@ pub(crate) enum Kind {
 impl Kind {
     fn timed_out(self) -> Answer {
         match self {
-            Kind::Write => Answer::Write(Err(WriteError::TimedOut)),
-            Kind::Read => Answer::Read(Err(ReadError::TimedOut)),
-            Kind::Lease => Answer::Lease(Err(ReadError::TimedOut)),
+            Kind::Write => Answer::Write(Err(Cause::TimedOut.in_doubt())),
+            Kind::Read => Answer::Read(Err(Cause::TimedOut.of_read())),
+            Kind::Lease => Answer::Lease(Err(Cause::TimedOut.of_read())),
             Kind::Admin => Answer::Admin(Err(AdminError::TimedOut)),
         }
     }
 
     fn stopped(self) -> Answer {
         match self {
-            Kind::Write => Answer::Write(Err(WriteError::StoppedInFlight)),
-            Kind::Read => Answer::Read(Err(ReadError::Stopped)),
-            Kind::Lease => Answer::Lease(Err(ReadError::Stopped)),
+            Kind::Write => Answer::Write(Err(Cause::Stopped.in_doubt())),
+            Kind::Read => Answer::Read(Err(Cause::Stopped.of_read())),
+            Kind::Lease => Answer::Lease(Err(Cause::Stopped.of_read())),
             Kind::Admin => Answer::Admin(Err(AdminError::Unknown)),
         }
     }
@@ -177,26 +177,19 @@ impl Pending {
     /// Registers the calling task for an answer. The returned [`Wait`] has a nonzero ID that is unique in this process.
     ///
     /// # Errors
-    /// Returns the argument `full` if too many callers of this kind already wait, and the argument `closed` if
-    /// [`Self::close`] has been called.
-    pub(crate) fn register<E>(
-        &self,
-        kind: Kind,
-        deadline: Instant,
-        full: E,
-        closed: E,
-    ) -> Result<Wait<'_>, E> {
+    /// `Overloaded` if too many callers of this kind already wait, and `Stopped` if [`Self::close`] has been called.
+    pub(crate) fn register(&self, kind: Kind, deadline: Instant) -> Result<Wait<'_>, Cause> {
         let index = WORKER.get() % self.shards.len();
         let shard = &self.shards[index];
         let mut waiters = shard.waiters();
         if waiters.closed {
-            return Err(closed);
+            return Err(Cause::Stopped);
         }
         let count = &mut waiters.counts[kind as usize];
         // The last eighth is for the connections that have not caused the overload.
         if *count >= self.waits_max - self.waits_max / 8 && (*count >= self.waits_max || trace::is_crowded())
         {
-            return Err(full);
+            return Err(Cause::Overloaded);
         }
         *count += 1;
         waiters.next += 1;
@@ -245,7 +238,7 @@ impl Pending {
     }
 
     /// Answers writes with an error.
-    pub fn fail_writes(&self, seqs: &[u64], why: WriteError) {
+    pub fn fail_writes(&self, seqs: &[u64], why: RequestError) {
         self.deliver(seqs.iter().map(|&seq| (seq, Answer::Write(Err(why.clone())))));
     }
 
@@ -255,15 +248,15 @@ impl Pending {
     }
 
     /// Answers reads with an error.
-    pub fn fail_reads(&self, ids: &[u64], why: ReadError) {
-        self.deliver(ids.iter().map(|&id| (id, Answer::Read(Err(why)))));
+    pub fn fail_reads(&self, ids: &[u64], why: RequestError) {
+        self.deliver(ids.iter().map(|&id| (id, Answer::Read(Err(why.clone())))));
     }
 
     /// Answers renewals and queries of leases.
     pub fn leases_done(&self, done: Vec<(u64, Result<LeaseAnswer, ReadFailure>)>) {
         self.deliver(
             done.into_iter()
-                .map(|(id, answer)| (id, Answer::Lease(answer.map_err(ReadError::from)))),
+                .map(|(id, answer)| (id, Answer::Lease(answer.map_err(RequestError::from)))),
         );
     }
 
@@ -428,6 +421,7 @@ impl Drop for Wait<'_> {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
+    use std::mem::discriminant;
     use std::sync::Arc;
 
     /// Runs `test` with a new table, while the dispatchers of the table run.
@@ -454,12 +448,9 @@ mod tests {
         Instant::now() + Duration::from_millis(millis)
     }
 
-    fn register(table: &Pending, kind: Kind, deadline: Instant) -> Result<Wait<'_>, &'static str> {
-        table.register(kind, deadline, "full", "closed")
-    }
-
-    fn is_read(answer: &Answer, expected: Result<(), ReadError>) -> bool {
-        matches!(answer, Answer::Read(result) if *result == expected)
+    fn has_failed(answer: &Answer, expected: RequestError) -> bool {
+        matches!(answer, Answer::Read(Err(error)) | Answer::Write(Err(error))
+            if discriminant(&error.cause) == discriminant(&expected.cause) && error.outcome == expected.outcome)
     }
 
     #[test]
@@ -468,7 +459,7 @@ mod tests {
             let waits: Vec<_> = (0..9)
                 .map(|n| {
                     set_worker(n);
-                    register(&table, Kind::Read, soon(60_000)).unwrap()
+                    table.register(Kind::Read, soon(60_000)).unwrap()
                 })
                 .collect();
             let ids: Vec<u64> = waits.iter().map(Wait::id).collect();
@@ -477,11 +468,14 @@ mod tests {
             table.reads_ready(&ids[..8]);
             // An answer for an unknown wait, and a second answer, change nothing.
             table.reads_ready(&[7777]);
-            table.fail_reads(&ids[8..], ReadError::Overloaded);
+            table.fail_reads(&ids[8..], Cause::Overloaded.of_read());
             table.reads_ready(&ids[8..]);
             for (n, wait) in waits.into_iter().enumerate() {
-                let expected = if n < 8 { Ok(()) } else { Err(ReadError::Overloaded) };
-                assert!(is_read(&wait.await, expected));
+                let answer = wait.await;
+                match n {
+                    ..8 => assert!(matches!(answer, Answer::Read(Ok(())))),
+                    _ => assert!(has_failed(&answer, Cause::Overloaded.of_read())),
+                }
             }
             assert!(table.is_empty());
         });
@@ -492,8 +486,8 @@ mod tests {
         with_table(1, 100, async |table| {
             for _ in 0..2 {
                 let started = Instant::now();
-                let answer = register(&table, Kind::Write, soon(30)).unwrap().await;
-                assert!(matches!(answer, Answer::Write(Err(WriteError::TimedOut))));
+                let answer = table.register(Kind::Write, soon(30)).unwrap().await;
+                assert!(has_failed(&answer, Cause::TimedOut.in_doubt()));
                 assert!(started.elapsed() >= Duration::from_millis(30));
                 assert_eq!(table.shards[0].waiters().check_at, None);
             }
@@ -503,11 +497,11 @@ mod tests {
     #[test]
     fn deadlines_are_kept_in_any_order_of_arrival() {
         with_table(1, 100, async |table| {
-            let _patient = register(&table, Kind::Read, soon(3_600_000)).unwrap();
+            let _patient = table.register(Kind::Read, soon(3_600_000)).unwrap();
             tokio::task::yield_now().await;
-            for wait in [60, 20, 100].map(|millis| register(&table, Kind::Read, soon(millis)).unwrap()) {
+            for wait in [60, 20, 100].map(|millis| table.register(Kind::Read, soon(millis)).unwrap()) {
                 let answer = tokio::time::timeout(Duration::from_secs(60), wait).await.unwrap();
-                assert!(is_read(&answer, Err(ReadError::TimedOut)));
+                assert!(has_failed(&answer, Cause::TimedOut.of_read()));
             }
         });
     }
@@ -515,11 +509,14 @@ mod tests {
     #[test]
     fn one_wait_more_than_allowed_is_refused_until_one_goes() {
         with_table(1, 2, async |table| {
-            let first = register(&table, Kind::Read, soon(60_000)).unwrap();
-            let _second = register(&table, Kind::Read, soon(60_000)).unwrap();
-            assert_eq!(register(&table, Kind::Read, soon(60_000)).err(), Some("full"));
+            let first = table.register(Kind::Read, soon(60_000)).unwrap();
+            let _second = table.register(Kind::Read, soon(60_000)).unwrap();
+            assert!(matches!(
+                table.register(Kind::Read, soon(60_000)),
+                Err(Cause::Overloaded)
+            ));
             drop(first);
-            assert!(register(&table, Kind::Read, soon(60_000)).is_ok());
+            assert!(table.register(Kind::Read, soon(60_000)).is_ok());
         });
     }
 
@@ -527,9 +524,9 @@ mod tests {
     #[test]
     fn writes_leave_room_for_everything_else() {
         with_table(1, 1, async |table| {
-            let wait = |kind| register(&table, kind, soon(60_000));
+            let wait = |kind| table.register(kind, soon(60_000));
             let _write = wait(Kind::Write).unwrap();
-            assert_eq!(wait(Kind::Write).err(), Some("full"));
+            assert!(matches!(wait(Kind::Write), Err(Cause::Overloaded)));
             let others = [Kind::Read, Kind::Lease, Kind::Admin].map(wait);
             assert!(others.iter().all(Result::is_ok));
         });
@@ -547,11 +544,11 @@ mod tests {
     #[test]
     fn only_a_dropped_write_without_an_answer_is_canceled() {
         with_table(1, 100, async |table| {
-            let wait = |kind| register(&table, kind, soon(60_000)).unwrap();
+            let wait = |kind| table.register(kind, soon(60_000)).unwrap();
             drop(wait(Kind::Read));
             wait(Kind::Write).discard();
             let answered = wait(Kind::Write);
-            table.fail_writes(&[answered.id()], WriteError::NoLeader);
+            table.fail_writes(&[answered.id()], Cause::NoLeader.not_applied());
             answered.await;
             let dropped = wait(Kind::Write).id();
             assert_eq!(canceled(&table), [dropped]);
@@ -566,7 +563,7 @@ mod tests {
             let shared = table.clone();
             let work = async move {
                 for _ in 0..2 {
-                    let wait = register(&shared, Kind::Write, soon(60_000)).unwrap();
+                    let wait = shared.register(Kind::Write, soon(60_000)).unwrap();
                     sender.send(wait.id()).unwrap();
                     wait.await;
                 }
@@ -576,7 +573,7 @@ mod tests {
                 seq = seqs.recv() => seq.unwrap(),
             };
             assert_eq!(canceled(&table), [first]);
-            table.fail_writes(&[first], WriteError::NoLeader);
+            table.fail_writes(&[first], Cause::NoLeader.not_applied());
             let second = seqs.recv().await.unwrap();
             assert_eq!(canceled(&table), [second]);
         });
@@ -585,15 +582,15 @@ mod tests {
     #[test]
     fn after_the_close_nobody_waits() {
         with_table(2, 100, async |table| {
-            let write = register(&table, Kind::Write, soon(60_000)).unwrap();
-            let admin = register(&table, Kind::Admin, soon(60_000)).unwrap();
+            let write = table.register(Kind::Write, soon(60_000)).unwrap();
+            let admin = table.register(Kind::Admin, soon(60_000)).unwrap();
             table.close();
-            assert!(matches!(
-                write.await,
-                Answer::Write(Err(WriteError::StoppedInFlight))
-            ));
+            assert!(has_failed(&write.await, Cause::Stopped.in_doubt()));
             assert!(matches!(admin.await, Answer::Admin(Err(AdminError::Unknown))));
-            assert_eq!(register(&table, Kind::Read, soon(60_000)).err(), Some("closed"));
+            assert!(matches!(
+                table.register(Kind::Read, soon(60_000)),
+                Err(Cause::Stopped)
+            ));
         });
     }
 
@@ -608,7 +605,7 @@ mod tests {
         ];
         let waits = callers.map(|(shard, kind)| {
             set_worker(shard);
-            register(&table, kind, soon(60_000)).unwrap()
+            table.register(kind, soon(60_000)).unwrap()
         });
         assert_eq!((table.most_waits(), table.waits_max()), (2, 4));
 

@@ -8,17 +8,18 @@ use kvorum_proto::{Outcome, Reason};
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 
+use crate::errors::RequestError;
 use crate::names::site_name;
 use crate::replica::handle::ReplicaHandle;
 
 impl ReplicaHandle {
-    /// Fails if the cluster is a standby. It costs a read barrier, so hot paths first ask [`crate::replica::local::LocalState::is_following`].
-    pub async fn refuse_as_standby(&self, deadline: Instant) -> Result<(), Status> {
+    /// Fails if the cluster is a standby. It costs a read barrier, which [`Self::require`] saves a primary.
+    pub(crate) async fn refuse_as_standby(&self, deadline: Instant) -> Result<(), RequestError> {
         // The promotion may be committed, and not yet applied here.
         match self.read_barrier(deadline).await {
             Ok(()) if !self.state().is_following() => Ok(()),
-            Ok(()) => Err(self.standby_refusal()),
-            Err(error) => Err(Outcome::NotApplied.mark(error.into())),
+            Ok(()) => Err(self.standby_refusal().into()),
+            Err(error) => Err(error.with_outcome(Outcome::NotApplied)),
         }
     }
 

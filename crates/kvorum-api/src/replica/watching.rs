@@ -407,7 +407,7 @@ impl StreamAnswers {
     pub fn failure(&self) -> Status {
         match self.flow_control.is_denied.load(Ordering::Acquire) {
             true => status_of(&Error::PermissionDenied),
-            false => crate::errors::ReadError::Stopped.into(),
+            false => crate::errors::Cause::Stopped.of_read().into(),
         }
     }
 

@@ -1,11 +1,9 @@
 //! The words with which errors, the log, `doctor` and `du` say what fills the store, and what helps.
 
-use kvorum_model::Error;
 use kvorum_model::shell::word;
 use kvorum_model::units::rounded_size;
 use kvorum_mvcc::inspect::MainPrefix;
-use kvorum_proto::{Outcome, kvorum::v1 as pb};
-use tonic::Status;
+use kvorum_proto::kvorum::v1 as pb;
 
 use super::rule::{Limits, SMALL_VALUE_BYTES};
 
@@ -89,22 +87,24 @@ pub fn fullness(used_bytes: u64, limits: Limits) -> String {
 
 /// Why the soft quota has refused a write.
 #[derive(Clone, Debug)]
-pub(crate) enum Refusal {
+pub enum Refusal {
+    /// The key is in a prefix that fills the store.
     Prefix(pb::MainPrefix),
     /// The reader of the message may not learn about the prefix.
     HiddenPrefix,
+    /// The store is far above the soft quota.
     Everybody,
 }
 
 impl Refusal {
-    pub fn hidden(self) -> Refusal {
+    pub(crate) fn hidden(self) -> Refusal {
         match self {
             Refusal::Prefix(_) => Refusal::HiddenPrefix,
             other => other,
         }
     }
 
-    pub fn reason(&self) -> String {
+    pub(crate) fn reason(&self) -> String {
         match self {
             Refusal::Prefix(prefix) => format!("{}, and the soft quota is reached", holding(prefix)),
             Refusal::HiddenPrefix => "the soft quota is reached, and the key's prefix is refused".to_owned(),
@@ -112,13 +112,5 @@ impl Refusal {
                 "the store is far above its soft quota, and takes only values of up to {SMALL_VALUE_BYTES} bytes for existing keys"
             ),
         }
-    }
-}
-
-/// The message begins with etcd's text, by which clients recognize a full store.
-impl From<Refusal> for Status {
-    fn from(refusal: Refusal) -> Status {
-        let message = format!("{}: {}", Error::NoSpace, refusal.reason());
-        Outcome::NotApplied.mark(Status::resource_exhausted(message))
     }
 }

@@ -13,10 +13,10 @@ use hyper::body::Incoming;
 use kvorum_api::audit::Subject;
 use kvorum_api::context::Context;
 use kvorum_api::core::Core;
-use kvorum_api::replica::handle::WriteError;
+use kvorum_api::errors::{Cause, RequestError};
 use kvorum_model::{
-    Command, Compare, CompareResult, CompareTarget, DeleteRangeRequest, Error, KeyRange, PutRequest,
-    RangeRequest, Reply, RequestOp, ResponseOp, TxnRequest, TxnResponse,
+    Command, Compare, CompareResult, CompareTarget, DeleteRangeRequest, Error, KeyRange, PutRequest, Reply,
+    RequestOp, ResponseOp, TxnRequest, TxnResponse,
 };
 use kvorum_port::plain;
 use kvorum_proto::kvorum::v1::JoinRequest;
@@ -25,8 +25,8 @@ use serde_json::Value;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
-use super::{NOT_UTF8, fields};
-use crate::answers::{http_status, read_status, write_status};
+use super::{NOT_UTF8, compat_status, fields, value_of};
+use crate::answers::http_status;
 use crate::bodies::{Failed, decode_key, whole_body};
 use crate::precondition::{self, Precondition};
 
@@ -80,7 +80,7 @@ pub(crate) fn no_such_page() -> Response<Body> {
 impl From<Status> for Failure {
     fn from(status: Status) -> Failure {
         let text = match status.code() {
-            Code::Unavailable if status.message() == WriteError::NoLeader.to_string() => NO_LEADER,
+            Code::Unavailable if status.message() == Cause::NoLeader.to_string() => NO_LEADER,
             _ => status.message(),
         };
         Failure {
@@ -102,16 +102,16 @@ impl From<Failed> for Failure {
     }
 }
 
-/// Converts a validation or state machine error to the response that dist-kv-store would send.
-fn refused(error: &Error) -> Failure {
-    let known = match error {
-        Error::KeyTooLarge { .. } => failure(400, KEY_TOO_LONG),
-        Error::RequestTooLarge => failure(400, VALUE_TOO_LONG),
-        error => kvorum_proto::status_of(error).into(),
+/// Converts the error of a read or a write to the response that dist-kv-store would send.
+fn failure_of(core: &Core, error: RequestError) -> Failure {
+    let text = match error.refusal() {
+        Some(Error::KeyTooLarge { .. }) => KEY_TOO_LONG,
+        Some(Error::RequestTooLarge) => VALUE_TOO_LONG,
+        _ => return compat_status(core, error).into(),
     };
     Failure {
-        outcome: Some(Outcome::of_error(error)),
-        ..known
+        outcome: error.outcome,
+        ..failure(400, text)
     }
 }
 
@@ -240,22 +240,10 @@ pub(crate) async fn get(core: &Core, request: &Request<Incoming>, id: &str) -> A
     if key.is_empty() {
         return Err(not_found());
     }
-    let read = RangeRequest {
-        range: KeyRange::point(key.clone()),
-        ..RangeRequest::default()
-    };
-    read.validate(&core.handle.limits()).map_err(|error| Failure {
-        outcome: None,
-        ..refused(&error)
-    })?;
-    if !context.local {
-        let confirmed = core.barrier(&context).await;
-        confirmed.map_err(|error| read_status(core, error))?;
-        core.source_barrier(&context).await?;
-    }
-    core.metrics.ranges.add_one();
-    let found = core.range(&context, read).await?.seen.answer.kvs.pop();
-    let value = found.ok_or_else(not_found)?.value;
+    let found = value_of(core, &context, key.clone()).await;
+    let value = found
+        .map_err(|error| failure_of(core, error))?
+        .ok_or_else(not_found)?;
     let value = std::str::from_utf8(&value).map_err(|_| failure(422, NOT_UTF8))?;
     let quoted = |text: &str| Value::from(text).to_string();
     Ok(plain(200, format!("{{ {} : {} }}", quoted(&key), quoted(value))))
@@ -263,8 +251,7 @@ pub(crate) async fn get(core: &Core, request: &Request<Incoming>, id: &str) -> A
 
 /// `DELETE /key/{id}`.
 pub(crate) async fn delete(core: &Core, request: &Request<Incoming>, id: &str) -> Answer {
-    let context = Context::of_http(request.headers(), request.extensions(), &core.handle);
-    let context = context.map_err(|status| Failure::from(status).not_applied())?;
+    let context = Context::of_http(request.headers(), request.extensions(), &core.handle)?;
     let key = decode_key(id);
     let named = core.require_token(&context, Subject::Key(key.as_deref().unwrap_or(id)));
     let key = named.and(key);
@@ -332,11 +319,8 @@ fn decode_incarnation(text: &str) -> Option<Bytes> {
 }
 
 async fn written(core: &Core, context: &Context, command: Command) -> Result<Reply, Failure> {
-    match core.write(context, command).await {
-        Ok(applied) => applied.result.map_err(|error| refused(&error)),
-        Err(WriteError::Refused(error)) => Err(refused(&error)),
-        Err(error) => Err(write_status(core, error).into()),
-    }
+    let written = core.write(context, command).await;
+    Ok(written.map_err(|error| failure_of(core, error))?.reply)
 }
 
 fn not_found() -> Failure {

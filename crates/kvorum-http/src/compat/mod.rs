@@ -6,11 +6,15 @@ mod fields;
 pub(crate) mod raft_kv;
 pub(crate) mod raft_kv_store;
 
+use bytes::Bytes;
+use kvorum_api::context::Context;
 use kvorum_api::core::Core;
+use kvorum_api::errors::{Cause, RequestError};
 use kvorum_api::grpc::routes::RoutesBuilder;
 use kvorum_api::grpc::service::Service;
-use kvorum_model::Error;
-use kvorum_proto::status_of;
+use kvorum_model::{Error, KeyRange, RangeRequest};
+use kvorum_options::Key;
+use kvorum_proto::{Outcome, status_of};
 use tonic::Status;
 
 pub use raft_kv::RaftKv;
@@ -39,6 +43,40 @@ pub fn add_services(builder: RoutesBuilder, core: &Core) -> RoutesBuilder {
         .service(store.message_bytes_max(bytes_max))
         .service(kv.message_bytes_max(bytes_max))
         .service(info.message_bytes_max(bytes_max))
+}
+
+/// The value of a key; `None` if the key does not exist.
+async fn value_of(core: &Core, context: &Context, key: String) -> Result<Option<Bytes>, RequestError> {
+    let request = RangeRequest {
+        range: KeyRange::point(key),
+        ..RangeRequest::default()
+    };
+    Ok(core.read(context, request).await?.into_value())
+}
+
+/// Converts an error to a gRPC status, as the replaced systems report it. A timeout is `DeadlineExceeded` while a leader is
+/// known, and `Unavailable` otherwise.
+fn compat_status(core: &Core, error: RequestError) -> Status {
+    let cause = match error.cause {
+        Cause::TimedOut if core.handle.leader() != 0 => {
+            Cause::Worded(Status::deadline_exceeded(error.to_string()))
+        }
+        Cause::TimedOut if error.outcome != Some(Outcome::Unknown) => Cause::NoLeader,
+        _ => return with_limit(core, error),
+    };
+    RequestError { cause, ..error }.into()
+}
+
+/// Converts an error to a gRPC status. Unlike in etcd, that of an oversized request names the limit, and the flag that sets it.
+fn with_limit(core: &Core, mut error: RequestError) -> Status {
+    if error.refusal() == Some(&Error::RequestTooLarge) {
+        error.cause = Cause::Worded(Status::invalid_argument(format!(
+            "{error}: the limit is {} bytes ({})",
+            core.handle.limits().request_bytes_max,
+            core.options.spelling.flag(Key::RequestBytesMax)
+        )));
+    }
+    error.into()
 }
 
 /// Checks that `key` is within the key size limit. The validation of key ranges is not strict enough here: it allows

@@ -12,17 +12,17 @@ use kvorum_api::context::Context;
 use kvorum_api::core::Core;
 use kvorum_api::names::state_name;
 use kvorum_api::rpc;
-use kvorum_model::{Command, DeleteRangeRequest, KeyRange, PutRequest, RangeRequest, Reply};
+use kvorum_model::{Command, DeleteRangeRequest, KeyRange, PutRequest, Reply};
+use kvorum_proto::Outcome;
 use kvorum_proto::kv_pb as pb;
 use kvorum_proto::raft_pb::{InfoRequest, InfoResponse};
-use kvorum_proto::{Outcome, refused, status_of};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use tonic::body::Body;
 use tonic::{Request, Response, Status};
 
-use super::{NOT_UTF8, check_key, fields};
-use crate::answers::{json_response, read_status, write_status};
+use super::{NOT_UTF8, check_key, compat_status, fields, value_of};
+use crate::answers::json_response;
 use crate::bodies::{Failed, decode_key, whole_body};
 use crate::precondition::Precondition;
 
@@ -36,20 +36,10 @@ async fn get(core: &Core, context: &Context, key: String) -> Result<String, Stat
         return Err(empty_key());
     }
     check_key(core, &key)?;
-    let read = RangeRequest {
-        range: KeyRange::point(key),
-        ..RangeRequest::default()
-    };
-    let valid = read.validate(&core.handle.limits());
-    valid.map_err(|error| status_of(&error))?;
-    if !context.local {
-        let confirmed = core.barrier(context).await;
-        confirmed.map_err(|error| read_status(core, error))?;
-        core.source_barrier(context).await?;
-    }
-    core.metrics.ranges.add_one();
-    let found = core.range(context, read).await?.seen.answer.kvs.pop();
-    let value = found.ok_or_else(|| Status::not_found("not found"))?.value;
+    let found = value_of(core, context, key).await;
+    let value = found
+        .map_err(|error| compat_status(core, error))?
+        .ok_or_else(|| Status::not_found("not found"))?;
     String::from_utf8(value.into()).map_err(|_| Status::failed_precondition(NOT_UTF8))
 }
 
@@ -79,8 +69,7 @@ async fn write(core: &Core, context: &Context, command: Command) -> Result<Reply
     let named = core.require_token(context, Subject::Command(&command));
     named.map_err(|status| Outcome::NotApplied.mark(status))?;
     let written = core.write(context, command).await;
-    let applied = written.map_err(|error| write_status(core, error))?;
-    applied.result.map_err(|error| refused(&error))
+    Ok(written.map_err(|error| compat_status(core, error))?.reply)
 }
 
 fn info(core: &Core) -> InfoResponse {

@@ -13,22 +13,22 @@ use hyper::body::Incoming;
 use kvorum_api::audit::Subject;
 use kvorum_api::context::Context;
 use kvorum_api::core::{Core, WIRE_OVERHEAD_BYTES};
+use kvorum_api::errors::RequestError;
 use kvorum_api::names::{leader_name, other_names, state_name};
-use kvorum_api::replica::handle::WriteError;
 use kvorum_api::rpc;
 use kvorum_model::{
-    Command, DeleteRangeRequest, Error, ErrorKind, KeyRange, PutRequest, RangeRequest, RequestOp, TxnRequest,
+    Command, DeleteRangeRequest, Error, ErrorKind, KeyRange, PutRequest, RequestOp, TxnRequest,
 };
 use kvorum_proto::kv as pb;
-use kvorum_proto::{OUTCOME, Outcome, refused, status_of};
+use kvorum_proto::{OUTCOME, Outcome};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use tonic::body::Body;
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status};
 
-use super::{check_key, fields};
-use crate::answers::{json_response, write_status};
+use super::{check_key, compat_status, fields, value_of, with_limit};
+use crate::answers::json_response;
 use crate::bodies::{Failed, body_within};
 
 /// The gRPC service `kv.KVStore`.
@@ -36,7 +36,7 @@ use crate::bodies::{Failed, body_within};
 pub struct RaftKvStore(Core);
 
 /// The log index of a successful write, or the reason why the store refused the write.
-type Written = Result<u64, Error>;
+type Written = Result<u64, RequestError>;
 
 impl RaftKvStore {
     /// Creates the service.
@@ -48,30 +48,16 @@ impl RaftKvStore {
         let context = Context::of(request, &self.0.handle)?;
         let named = self.0.require_token(&context, Subject::Command(&command));
         named.map_err(|status| Outcome::NotApplied.mark(status))?;
-        match self.0.write(&context, command).await {
-            Ok(applied) => match applied.result {
-                Ok(_) => Ok(Ok(applied.index)),
-                Err(error) => self.by_kind(error),
-            },
-            Err(WriteError::Refused(error)) => self.by_kind(error),
-            Err(error) => Err(error.into()),
-        }
-    }
-
-    /// Decides how to report a store error. A client's mistake becomes a gRPC status (`Err`). Any other error goes into
-    /// the response's `error` field (`Ok`).
-    fn by_kind(&self, error: Error) -> Result<Written, Status> {
-        match error.kind() {
-            ErrorKind::Invalid
-            | ErrorKind::FailedPrecondition
-            | ErrorKind::Denied
-            | ErrorKind::Unauthenticated => {
-                let status = Status::new(status_of(&error).code(), self.0.explain(&error));
-                Err(Outcome::of_error(&error).mark(status))
-            }
-            ErrorKind::OutOfRange | ErrorKind::NotFound | ErrorKind::Exhausted | ErrorKind::DataLoss => {
-                Ok(Err(error))
-            }
+        let error = match self.0.write(&context, command).await {
+            Ok(answer) => return Ok(Ok(answer.index)),
+            Err(error) => error,
+        };
+        // The store's refusal of a valid write goes into the response. A client's mistake is a status, like any other failure.
+        match error.refusal().map(Error::kind) {
+            Some(
+                ErrorKind::OutOfRange | ErrorKind::NotFound | ErrorKind::Exhausted | ErrorKind::DataLoss,
+            ) => Ok(Err(error)),
+            _ => Err(with_limit(&self.0, error)),
         }
     }
 
@@ -80,33 +66,20 @@ impl RaftKvStore {
         let key = &request.get_ref().key;
         self.0.require_token(&context, Subject::Key(key))?;
         check_key(&self.0, key)?;
-        let range = KeyRange::point(key.clone());
-        let read = RangeRequest {
-            range,
-            ..RangeRequest::default()
-        };
-        read.validate(&self.0.handle.limits())
-            .map_err(|error| status_of(&error))?;
-        if !context.local {
-            self.0.barrier(&context).await?;
-            self.0.source_barrier(&context).await?;
-        }
-        self.0.metrics.ranges.add_one();
-        let found = self.0.range(&context, read).await?.seen.answer.kvs.pop();
+        let found = value_of(&self.0, &context, key.clone()).await?;
         Ok(pb::GetResponse {
             found: found.is_some(),
-            value: found.map_or_else(Bytes::new, |kv| kv.value),
+            value: found.unwrap_or_default(),
             error: String::new(),
         })
     }
 }
 
-/// Creates the response to a write. If `refusal` is set, adds the metadata `kvorum-outcome: not-applied`. For an
-/// expired session the outcome is `unknown`, because an earlier attempt may have been applied.
-fn answer<T>(body: T, refusal: Option<&Error>) -> Response<T> {
+/// Creates the response to a write. If `refusal` is set, adds its outcome as the metadata `kvorum-outcome`.
+fn answer<T>(body: T, refusal: Option<&RequestError>) -> Response<T> {
     let mut response = Response::new(body);
-    if let Some(error) = refusal {
-        let outcome = MetadataValue::from_static(Outcome::of_error(error).as_str());
+    if let Some(outcome) = refusal.and_then(|error| error.outcome) {
+        let outcome = MetadataValue::from_static(outcome.as_str());
         response.metadata_mut().insert(OUTCOME, outcome);
     }
     response
@@ -277,9 +250,7 @@ pub(crate) async fn rest_batch(
             ..TxnRequest::default()
         };
         let written = core.write(&context, Command::Txn(txn)).await;
-        let applied = written.map_err(|error| write_status(core, error))?;
-        applied.result.map_err(|error| refused(&error))?;
-        indices = vec![applied.index; count];
+        indices = vec![written.map_err(|error| compat_status(core, error))?.index; count];
     }
     Ok(json_response(
         http::StatusCode::OK,
@@ -303,7 +274,7 @@ impl RaftKvStore {
         let written = self.write(&request, command).await;
         let written = call.end(written)?;
         let refusal = written.as_ref().err();
-        let error = refusal.map(Error::to_string).unwrap_or_default();
+        let error = refusal.map(RequestError::to_string).unwrap_or_default();
         let index = *written.as_ref().unwrap_or(&0);
         Ok(answer(
             pb::PutResponse {
@@ -335,7 +306,7 @@ impl RaftKvStore {
         let written = self.write(&request, command).await;
         let written = call.end(written)?;
         let refusal = written.as_ref().err();
-        let error = refusal.map(Error::to_string).unwrap_or_default();
+        let error = refusal.map(RequestError::to_string).unwrap_or_default();
         let index = *written.as_ref().unwrap_or(&0);
         Ok(answer(
             pb::DeleteResponse {

@@ -140,12 +140,9 @@ impl Gateway {
             discard_body(request).await;
             return refusal(status);
         }
-        let caller = match calls::Caller::of(request.headers(), request.extensions()) {
-            Ok(of_service) => Caller {
-                of_service,
-                whole_frames: WholeFrames::for_request(request.extensions()).filter(|_| upgrade.is_none()),
-            },
-            Err(status) => return refusal(not_applied(status)),
+        let caller = Caller {
+            of_service: calls::Caller::of(request.headers(), request.extensions()),
+            whole_frames: WholeFrames::for_request(request.extensions()).filter(|_| upgrade.is_none()),
         };
         if let Some(upgrade) = upgrade {
             return match upgrade {

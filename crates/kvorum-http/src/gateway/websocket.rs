@@ -17,6 +17,7 @@ use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use kvorum_api::activity::for_same_client;
+use kvorum_api::context::credentials::BEARER;
 use kvorum_api::memory::PIECE_BYTES;
 use tokio::sync::mpsc;
 use tokio_tungstenite::WebSocketStream;
@@ -31,7 +32,6 @@ use tonic::metadata::MetadataValue;
 use super::json;
 use super::stream::{Source, error_line, is_of_client};
 use super::{Caller, Gateway, Method};
-use crate::calls::BEARER;
 
 /// A longer message is sent in fragments, because the websocket library keeps a buffer of its largest frame.
 const FRAGMENT_BYTES: usize = 16 * 1024;

@@ -44,8 +44,8 @@ impl Endpoint {
         matches!(self, Health | Livez | Readyz | Version | Metrics | DebugVars)
     }
 
-    /// Whether requests to this endpoint must wait after startup until this member has caught up with the cluster.
-    /// False for the JSON gateway and for `/v1`, whose calls already wait.
+    /// Whether the handler reads this member's state itself, or checks the caller before the body. Such a request must first wait
+    /// until the member has caught up after its start. The JSON gateway and `/v1` leave that to their calls.
     pub(super) fn needs_state(self) -> bool {
         use Endpoint::*;
         matches!(
@@ -61,12 +61,6 @@ impl Endpoint {
                 | Batch
                 | Status
         )
-    }
-
-    /// Whether the endpoint changes keys. False for the JSON gateway and for `/v1`, as above.
-    pub(super) fn writes_keys(self) -> bool {
-        use Endpoint::*;
-        matches!(self, KvSet | KvDelete | KeyCreate | KeyDelete | Batch)
     }
 
     /// Whether the endpoint supports cross-origin requests, which applications, the console and raft-kv's web UI need.
@@ -150,8 +144,12 @@ pub(super) fn find<'a>(method: &str, path: &'a str) -> Found<'a> {
 /// Whether a route with this path gives access to keys, leases or locks.
 pub(crate) fn is_for_keys(path: &str) -> bool {
     use Endpoint::*;
-    endpoints(path)
-        .any(|endpoint| endpoint.writes_keys() || matches!(endpoint, KvGet | KeyGet | Gateway | V1(_)))
+    endpoints(path).any(|endpoint| {
+        matches!(
+            endpoint,
+            KvGet | KvSet | KvDelete | KeyCreate | KeyGet | KeyDelete | Batch | Gateway | V1(_)
+        )
+    })
 }
 
 /// Whether this is the path of a health check.

@@ -12,7 +12,7 @@ use kvorum_api::rpc;
 use kvorum_model::Command;
 use kvorum_model::limits::lease_ttl_s_min;
 use kvorum_node::LeaseAsk;
-use kvorum_proto::{EtcdError, Outcome};
+use kvorum_proto::EtcdError;
 use tonic::Status;
 
 use super::call::Call;
@@ -31,11 +31,8 @@ pub(super) async fn lease_for(call: &Call<'_>, key: &Bytes, ttl_s: i64) -> Resul
     }
     for candidate in (0..CANDIDATES).chain([random()]) {
         let id = lease_id(key, ttl_s, candidate);
-        match grant_or_renew(call, key, ttl_s, id).await {
-            Ok(true) => return Ok(LeaseId(id)),
-            Ok(false) => {}
-            // Whatever has happened to the lease, the key is unchanged.
-            Err(status) => return Err(Failure::from(status).with_outcome(Outcome::NotApplied)),
+        if grant_or_renew(call, key, ttl_s, id).await? {
+            return Ok(LeaseId(id));
         }
     }
     Err(Failure::new(

@@ -2,6 +2,7 @@
 
 use http::header::WWW_AUTHENTICATE;
 use http::{HeaderValue, Response, StatusCode};
+use kvorum_api::errors::RequestError;
 use kvorum_model::Revision;
 use kvorum_proto::{EtcdError, OUTCOME, Outcome, Reason};
 use tonic::body::Body;
@@ -126,6 +127,11 @@ impl Failure {
         Failure { outcome, ..self }
     }
 
+    /// For the failure of a step that comes before the request's write.
+    pub(super) fn not_applied(self) -> Failure {
+        self.with_outcome(Outcome::NotApplied)
+    }
+
     fn status_and_code(&self) -> (StatusCode, &'static str) {
         let row = KINDS.iter().find(|(kind, ..)| *kind == self.kind);
         let (_, status, code) = row.expect("each kind has a row");
@@ -172,8 +178,14 @@ impl From<Status> for Failure {
             }
             None => Failure::new(kind_of(&status), cause),
         };
-        // As on the gRPC port, each error after a proposal has an outcome of its own.
-        failure.with_outcome(Outcome::of(&status).unwrap_or(Outcome::NotApplied))
+        // As on the gRPC port, only the code that has refused a write may say that it was not applied.
+        failure.with_outcome(Outcome::of(&status).unwrap_or(Outcome::Unknown))
+    }
+}
+
+impl From<RequestError> for Failure {
+    fn from(error: RequestError) -> Failure {
+        Status::from(error).into()
     }
 }
 

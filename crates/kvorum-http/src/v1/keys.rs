@@ -7,13 +7,13 @@ use http_body_util::Full;
 use kvorum_api::context::Context;
 use kvorum_api::core::access::reads::Answered;
 use kvorum_api::methods::rpc::Rpc;
+use kvorum_api::replica::need::Need;
 use kvorum_api::rpc;
 use kvorum_model::{Command, DeleteRangeRequest, KeyRange, PutRequest, RangeRequest, Reply, Revision};
 use serde_json::json;
-use tonic::Status;
 use tonic::body::Body;
 
-use super::call::{Call, Written, await_state, read};
+use super::call::{Call, Written, read};
 use super::leases::LeaseId;
 use super::{Answer, Failure, Kind, REVISION, Route, expiry};
 use crate::answers::{holding, json_response};
@@ -62,8 +62,10 @@ pub(super) async fn put(call: &Call<'_>, value: Bytes) -> Answer {
     }
     let LeaseId(lease) = match (call.query.ttl_s()?, LeaseId::in_query(&call.query)?) {
         (None, lease) => lease.unwrap_or(LeaseId::NONE),
-        // Boxed, so that the future of other puts stays small.
-        (Some(ttl_s), None) => Box::pin(prepare_expiry(call, &key, &precondition, ttl_s)).await?,
+        // Boxed, so that the future of other puts stays small. Whatever has happened to the lease, the key is unchanged.
+        (Some(ttl_s), None) => Box::pin(prepare_expiry(call, &key, &precondition, ttl_s))
+            .await
+            .map_err(Failure::not_applied)?,
         (Some(_), Some(_)) => return Err(Failure::invalid("both `ttl` and `lease` are given; remove one")),
     };
     let command = Command::Put(PutRequest {
@@ -92,8 +94,8 @@ async fn prepare_expiry(
     };
     if *precondition == Precondition::default() {
         // Without a precondition, the caller needs no permission to read the key.
-        await_state(call.core, &context).await?;
-        call.core.barrier(&context).await.map_err(Status::from)?;
+        call.core.handle.require(Need::STATE, context.deadline).await?;
+        call.core.barrier(&context).await?;
     } else {
         let request = RangeRequest {
             range: KeyRange::point(key.clone()),

@@ -3,13 +3,14 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use bytes::Bytes;
+use kvorum_api::context::Context;
 use kvorum_api::core::access::reads::Answered;
 use kvorum_api::rpc;
 use kvorum_model::{Error, KeyRange, KeyValue, RangeRequest, Revision};
 use kvorum_proto::status_of;
 
 use super::bookmark::Bookmark;
-use super::call::{Call, prepare_read};
+use super::call::Call;
 use super::{Answer, Failure, json};
 use crate::answers::{holding, in_json_text};
 
@@ -35,7 +36,11 @@ impl PageToken {
 }
 
 pub(super) async fn page(call: &Call<'_>) -> Answer {
-    let Call { core, context, .. } = call;
+    let core = call.core;
+    let context = Context {
+        in_parts: true,
+        ..call.context.clone()
+    };
     let limit = call.query.positive("limit")?;
     let token = call
         .query
@@ -44,12 +49,16 @@ pub(super) async fn page(call: &Call<'_>) -> Answer {
     let asked_revision = request.revision;
 
     let read = async {
-        prepare_read(core, context, &request).await?;
-        if token.is_some_and(|token| !token.bookmark.is_known(core)) {
+        let list = core.read(&context, request).await;
+        let has_caught_up = list
+            .as_ref()
+            .err()
+            .is_none_or(|error| error.refusal() == Some(&Error::FutureRevision));
+        if has_caught_up && token.is_some_and(|token| !token.bookmark.is_known(core)) {
             // The cluster no longer has the state of the earlier pages, just as after a compaction.
             return Err(status_of(&Error::Compacted));
         }
-        core.read(context, request).await
+        Ok(list?)
     };
     // A page is the first part of the rest of the list. That bounds its size, and saves counting the other keys.
     let list = core.counted(rpc!("KV/Range"), read).await?.into_inner();

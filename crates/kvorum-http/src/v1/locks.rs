@@ -9,12 +9,13 @@ use bytes::Bytes;
 use kvorum_api::context::Context;
 use kvorum_api::core::Core;
 use kvorum_api::core::access::admission::Admission;
+use kvorum_api::replica::need::Need;
 use kvorum_model::{KeyRange, KeyValue, RangeRequest, Revision, SortOrder, SortTarget};
 use kvorum_proto::Outcome;
 use kvorum_proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 use tonic::metadata::MetadataValue;
 
-use super::call::{Call, await_state, read};
+use super::call::{Call, read};
 use super::keys::with_revision;
 use super::leases::LeaseId;
 use super::{Answer, Failure, Kind, json};
@@ -58,21 +59,12 @@ impl Place {
 pub(super) async fn take(call: &Call<'_>) -> Answer {
     let place = Place::of(call)?;
     let wait = call.query.duration("wait")?.unwrap_or_default();
-    await_state(call.core, &call.context).await?;
-    let contender = Contender {
-        core: call.core,
-        admission: call.core.admit(&call.context, place.queue.clone()).await?,
-        place,
-    };
-    // A request that cannot succeed need not join the queue.
-    if wait.is_zero()
-        && let Some(obstacle) = contender.obstacle().await?
-    {
-        return Err(obstacle);
-    }
+    let contender = Contender::admit(call, place, wait)
+        .await
+        .map_err(Failure::not_applied)?;
 
     // Without a leader, the request must fail rather than outlast its time to wait.
-    let mut caller = call.caller()?;
+    let mut caller = call.caller();
     caller
         .metadata
         .insert("hasleader", MetadataValue::from_static("true"));
@@ -119,7 +111,24 @@ struct Contender<'a> {
     place: Place,
 }
 
-impl Contender<'_> {
+impl<'a> Contender<'a> {
+    /// Refuses a request that cannot succeed, so that it need not join the queue.
+    async fn admit(call: &Call<'a>, place: Place, wait: Duration) -> Result<Contender<'a>, Failure> {
+        let core = call.core;
+        core.handle.require(Need::STATE, call.context.deadline).await?;
+        let contender = Contender {
+            core,
+            admission: core.admit(&call.context, place.queue.clone()).await?,
+            place,
+        };
+        if wait.is_zero()
+            && let Some(obstacle) = contender.obstacle().await?
+        {
+            return Err(obstacle);
+        }
+        Ok(contender)
+    }
+
     /// Returns as soon as `wait` has passed and the caller cannot get the lock.
     async fn give_up(&self, wait: Duration) -> Failure {
         tokio::time::sleep(wait).await;

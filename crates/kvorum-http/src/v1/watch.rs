@@ -17,10 +17,10 @@ use http_body::Frame;
 use http_body_util::{Full, StreamBody};
 use kvorum_api::context::Context;
 use kvorum_api::core::Core;
+use kvorum_api::errors::Cause;
 use kvorum_api::fair::for_this_connection;
 use kvorum_api::grpc::streamed::leaderless;
 use kvorum_api::memory::budget::Held;
-use kvorum_api::replica::handle::ReadError;
 use kvorum_api::replica::watching::{MayWatch, StreamAnswers, StreamRequests};
 use kvorum_api::rpc;
 use kvorum_model::{Event, KeyRange, RangeRequest, Revision};
@@ -33,7 +33,7 @@ use tonic::Status;
 use tonic::body::Body;
 
 use super::bookmark::Bookmark;
-use super::call::{Call, prepare_read, with_new_deadline};
+use super::call::Call;
 use super::events::{Events, INCOMPLETE, only_end};
 use super::keys::empty_key;
 use super::{Answer, Failure, Kind};
@@ -124,7 +124,8 @@ fn read_of(range: &KeyRange) -> RangeRequest {
 /// Checks the permission, and waits until this member has all acknowledged writes, so that no copy goes back in time.
 async fn admit(core: &Core, context: &Context, range: &KeyRange) -> Result<MayWatch, Status> {
     core.handle.require_changes(true)?;
-    prepare_read(core, context, &read_of(range)).await?;
+    core.prepare_read(context, |limits| read_of(range).validate(limits))
+        .await?;
     let permitted = core.may_watch(context, range).await;
     permitted.map_err(|error| status_of(&error))
 }
@@ -156,11 +157,11 @@ fn as_stream(body: Body) -> Response<Body> {
 async fn end_of_service(core: Core, accepts_stale: bool) -> Status {
     let mut phase = core.phase.clone();
     tokio::select! {
-        () = leaderless(&core) => ReadError::NoLeader.into(),
+        () = leaderless(&core) => Cause::NoLeader.of_read().into(),
         why = core.handle.end_of_changes(true) => why,
         why = core.handle.stall_changed(false), if !accepts_stale => why,
         why = core.handle.demoted() => why,
-        _ = phase.wait_for(|phase| *phase >= Phase::Draining) => ReadError::Stopped.into(),
+        _ = phase.wait_for(|phase| *phase >= Phase::Draining) => Cause::Stopped.of_read().into(),
     }
 }
 
@@ -213,7 +214,13 @@ impl Stream {
         self.events.reset(reason);
         self.events.flush().await;
 
-        let context = with_new_deadline(&self.core, &self.context);
+        let context = Context {
+            deadline: self.core.handle.deadline(None),
+            // This member has caught up at the start of the stream, and later changes follow the keys.
+            local: true,
+            in_parts: true,
+            ..self.context.clone()
+        };
         let list = self.core.read(&context, read_of(&self.range)).await?;
         let revision = list.revision();
         let mut parts = list.into_parts();

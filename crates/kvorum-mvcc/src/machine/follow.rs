@@ -28,7 +28,8 @@ use crate::site::{Reign, Role};
 pub(super) const IGNORED: Result<Reply, Error> = Err(Error::SessionExpired);
 
 /// Whether a command changes what a standby takes from its source.
-pub(super) fn changes_data(command: &Command) -> bool {
+#[inline]
+pub fn changes_data(command: &Command) -> bool {
     use Command::*;
     match command {
         Put(_)

@@ -61,6 +61,7 @@ use crate::state_view::StateView;
 use crate::term_marks::TermMarks;
 use crate::terms::Terms;
 use crate::timeline::Timeline;
+pub use follow::changes_data;
 pub use founding::Founding;
 pub use output::AwaitSpace;
 use output::Output;

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use kvorum_api::core::Core;
-use kvorum_api::replica::handle::WriteError;
+use kvorum_api::errors::RequestError;
 use kvorum_model::{Command, Error, Revision};
 use kvorum_options::etcd::Compaction;
 
@@ -119,14 +119,16 @@ pub(crate) async fn run(core: Core, policy: Compaction) {
         // This is an internal request, so it has no user.
         let (compact, deadline) = (Command::Compact(target), core.handle.deadline(None));
         let result = core.handle.write(compact, None, None, deadline).await;
-        let result = result.and_then(|applied| applied.result.map(drop).map_err(WriteError::Refused));
+        let result = result.and_then(|applied| applied.result.map(drop).map_err(RequestError::refused));
         match result {
             // `Compacted` counts as success: a client has already compacted up to this revision.
-            Ok(()) | Err(WriteError::Refused(Error::Compacted)) => {
+            Err(error) if error.refusal() != Some(&Error::Compacted) => {
+                tracing::warn!(revision = target, %error, "failed auto compaction");
+            }
+            _ => {
                 tracing::info!(revision = target, "completed auto compaction");
                 schedule.done(Instant::now(), target);
             }
-            Err(error) => tracing::warn!(revision = target, %error, "failed auto compaction"),
         }
     }
 }

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use kvorum_api::replica::handle::{ReplicaHandle, WriteError};
+use kvorum_api::errors::{Cause, RequestError};
+use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_model::{Command, Setting};
 use kvorum_options::MemberOptions;
 use tokio::runtime::Handle;
@@ -93,7 +94,10 @@ impl Raise {
             let deadline = self.handle.deadline(None);
             let refusal = match self.handle.write(command, None, None, deadline).await {
                 Ok(applied) => applied.result.err(),
-                Err(WriteError::Refused(error)) => Some(error),
+                Err(RequestError {
+                    cause: Cause::Refused(error),
+                    ..
+                }) => Some(error),
                 Err(_) => {
                     tokio::time::sleep(RETRY_PAUSE).await;
                     continue;

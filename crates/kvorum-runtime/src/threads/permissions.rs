@@ -5,7 +5,8 @@
 
 use std::time::Duration;
 
-use kvorum_api::replica::handle::{ReplicaHandle, WriteError};
+use kvorum_api::errors::RequestError;
+use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_model::{AuthCommand, Caller, Command, Error, ROOT_USER};
 
 /// Such a permission can also arrive later, with a snapshot or from the leader of a standby.
@@ -26,7 +27,7 @@ pub(crate) async fn revoke_keyless(handle: ReplicaHandle) {
     }
 }
 
-async fn revoke_all(handle: &ReplicaHandle) -> Result<(), WriteError> {
+async fn revoke_all(handle: &ReplicaHandle) -> Result<(), RequestError> {
     loop {
         let auth = handle.state().auth();
         let Some((role, range)) = auth.keyless_permission() else {
@@ -61,7 +62,7 @@ async fn revoke_all(handle: &ReplicaHandle) -> Result<(), WriteError> {
             ),
             // Another member was first.
             Err(Error::PermissionNotGranted | Error::RoleNotFound) => return Ok(()),
-            Err(error) => return Err(WriteError::Refused(error)),
+            Err(error) => return Err(RequestError::refused(error)),
         }
     }
 }

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_api::methods::{METHODS, MethodInfo, Permission as Needs, Shape};
+use kvorum_proto::Outcome;
 use kvorum_proto::authpb::{Permission, permission::Type};
 use kvorum_proto::etcdserverpb::auth_client::AuthClient;
 use kvorum_proto::etcdserverpb::{self as pb, kv_client::KvClient};
@@ -330,7 +331,15 @@ pub async fn call(guarded: &Guarded, caller: &str, method: &str, message: &[u8])
         Ok(answer) => answer.into_inner().message().await.err(),
     };
     match failed {
-        Some(status) if is_refusal(&status) => Err(format!("{status}")),
+        Some(status) if is_refusal(&status) => {
+            // The router reports this for a write whose handler has named no outcome.
+            assert_ne!(
+                Outcome::of(&status),
+                Some(Outcome::Unknown),
+                "{method} as {caller}: {status}"
+            );
+            Err(format!("{status}"))
+        }
         _ => Ok(()),
     }
 }

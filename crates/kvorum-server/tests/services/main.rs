@@ -28,6 +28,7 @@ mod lists;
 mod long_calls;
 mod maintenance;
 mod raft_kv;
+mod refusals;
 mod replica;
 mod rest;
 mod surfaces;

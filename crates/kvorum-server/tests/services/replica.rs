@@ -28,8 +28,9 @@ use kvorum_api::replica::handle::{
 use kvorum_api::replica::mailbox::{Batch, Mailbox};
 use kvorum_api::replica::watching::{WatchHandle, watch_hub};
 use kvorum_model::{LogEntry, MemberRecord};
+use kvorum_mvcc::follow::Following;
 use kvorum_mvcc::watch::HubOptions;
-use kvorum_mvcc::{ApplyEntry, ClusterState, MemStore, Payload, StateMachine};
+use kvorum_mvcc::{ApplyEntry, ClusterState, Founding, MemStore, Payload, StateMachine};
 use kvorum_node::{
     AdminError, AdminReply, AdminRequest, LeaseAnswer, LeaseAsk, NodeStatus, ReadFailure, WriteFailure,
 };
@@ -114,6 +115,8 @@ pub struct Setting {
     pub auth: AuthOptions,
     pub audit: Audit,
     pub jwt: Option<Jwt>,
+    /// Whether the cluster is a standby of etcd.
+    pub is_standby: bool,
     /// Sets the options that have no field here.
     pub configure: Box<dyn Fn(&mut MemberOptions) + Send>,
     pub forward_change: Forward<PeerChangeRequest, PeerChangeResponse>,
@@ -139,6 +142,7 @@ impl Default for Setting {
             },
             audit: Audit::default(),
             jwt: None,
+            is_standby: false,
             configure: Box::new(|_| {}),
             forward_change: Arc::new(|_, _| no_leader()),
             forward_write: Arc::new(|_, _| no_leader()),
@@ -244,7 +248,14 @@ impl Server {
 
     pub fn with(setting: Setting) -> Server {
         let options = setting.options();
-        let machine = StateMachine::open(MemStore::new(), kvorum_mvcc::Options::default()).unwrap();
+        let mut machine = StateMachine::open(MemStore::new(), kvorum_mvcc::Options::default()).unwrap();
+        if setting.is_standby {
+            let founding = Founding {
+                following: Some(Following::new(1, 0)),
+                ..Founding::default()
+            };
+            machine.found(&founding).unwrap();
+        }
         let writes = WriteBudget::new(options.limits.write_bytes_max);
         let mailbox = Arc::new(Mailbox::new(options.limits.requests_max, writes.clone()));
         let identity = Identity {

@@ -4,7 +4,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use kvorum_api::context::Context;
-use kvorum_api::replica::handle::WriteError;
+use kvorum_api::errors::Cause;
 use kvorum_proto::authpb::permission::Type;
 use kvorum_proto::etcdserverpb::{self as pb, lease_client::LeaseClient};
 use kvorum_proto::v3lockpb::{LockRequest, UnlockRequest, lock_client::LockClient};
@@ -130,7 +130,7 @@ async fn a_large_revocation_waits_for_the_one_before_it_and_a_small_one_does_not
         let mut request = guarded.request("user", ());
         request.set_timeout(timeout);
         let context = Context::of(&request, &core.handle).unwrap();
-        core.revoke_lease(&context, id).await.unwrap_err()
+        core.revoke_lease(&context, id).await.unwrap_err().cause
     };
 
     // No write is answered, so a revocation that was proposed times out.
@@ -142,7 +142,7 @@ async fn a_large_revocation_waits_for_the_one_before_it_and_a_small_one_does_not
         biased;
         error = revoke(1, PATIENCE) => panic!("the first revocation has ended: {error}"),
         errors = async { tokio::join!(revoke(1, short), revoke(2, short)) } => {
-            assert_eq!(errors, (WriteError::Overloaded, WriteError::TimedOut));
+            assert!(matches!(errors, (Cause::Overloaded, Cause::TimedOut)), "{errors:?}");
         }
     }
 }

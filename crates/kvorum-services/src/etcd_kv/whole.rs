@@ -7,8 +7,9 @@ use kvorum_proto::convert::{delete_response, range_response, txn_response};
 use kvorum_proto::etcdserverpb as pb;
 use tonic::{Request, Response, Status};
 
-use super::{EtcdKv, holding, unexpected};
+use super::{EtcdKv, holding, parse_range};
 use kvorum_api::context::Context;
+use kvorum_api::errors::unexpected_reply;
 
 impl EtcdKv {
     pub(crate) async fn whole_range(
@@ -22,11 +23,11 @@ impl EtcdKv {
     /// Reads a range as one step of another request.
     pub(crate) async fn range_in(
         &self,
-        context: Context,
+        mut context: Context,
         request: pb::RangeRequest,
     ) -> Result<Response<pb::RangeResponse>, Status> {
-        let request = self.prepare(&context, request).await?;
-        let Answered { seen, held } = self.0.range(&context, request).await?;
+        let request = parse_range(&mut context, request)?;
+        let Answered { seen, held } = self.0.read(&context, request).await?.into_first();
         Ok(holding(
             range_response(seen.answer, self.0.header(seen.revision)),
             held,
@@ -47,18 +48,14 @@ impl EtcdKv {
         request: pb::TxnRequest,
     ) -> Result<Response<pb::TxnResponse>, Status> {
         let command = Command::Txn(TxnRequest::try_from(request)?);
-        if self.0.handle.state().is_following() {
-            self.0.handle.refuse_as_standby(context.deadline).await?;
-        }
-        self.whole_txn_response(self.0.write_and_answer(&context, command, false).await?)
+        self.whole_txn_response(self.0.write(&context, command).await?)
     }
 
     fn whole_txn_response(&self, answer: Answer) -> Result<Response<pb::TxnResponse>, Status> {
-        let Answer { applied, held, .. } = answer;
-        let header = self.0.header_of(&applied);
-        match applied.result {
-            Ok(Reply::Txn(answer)) => Ok(holding(txn_response(answer, header), held)),
-            other => Err(unexpected(other)),
+        let header = self.0.header_of(&answer);
+        match answer.reply {
+            Reply::Txn(txn) => Ok(holding(txn_response(txn, header), answer.held)),
+            _ => Err(unexpected_reply()),
         }
     }
 
@@ -66,11 +63,11 @@ impl EtcdKv {
         &self,
         request: Request<pb::DeleteRangeRequest>,
     ) -> Result<pb::DeleteRangeResponse, Status> {
-        let Answer { applied, .. } = self.answer_deletion(request, false).await?;
-        let header = self.0.header_of(&applied);
-        match applied.result {
-            Ok(Reply::DeleteRange(answer)) => Ok(delete_response(answer, header)),
-            other => Err(unexpected(other)),
+        let answer = self.answer_deletion(request, false).await?;
+        let header = self.0.header_of(&answer);
+        match answer.reply {
+            Reply::DeleteRange(delete) => Ok(delete_response(delete, header)),
+            _ => Err(unexpected_reply()),
         }
     }
 }

@@ -22,8 +22,8 @@ use tonic::Status;
 use tonic::metadata::MetadataMap;
 
 use super::{LIMIT_MAX, difference, invalid, limit, one_key};
-use crate::unexpected;
 use kvorum_api::context::Context;
+use kvorum_api::errors::unexpected_reply;
 
 /// What a key takes in a transaction beside its value and two copies of its name, in bytes.
 const STEP_OVERHEAD_BYTES: usize = 128;
@@ -226,17 +226,21 @@ async fn carry_out(
 async fn write(core: &Core, context: &Context, group: &[pb::UndoStep]) -> Result<Verdict, Status> {
     let txn = transaction(group.iter().flat_map(|step| &step.difference));
     // A value that just fitted into a put must fit here with its comparison.
-    let extra_bytes = txn.compare[0].range.key.len() + STEP_OVERHEAD_BYTES;
-    match core
-        .write_larger(context, Command::Txn(txn), extra_bytes)
-        .await?
-        .result
-    {
-        Ok(Reply::Txn(txn)) if txn.succeeded => Ok(Verdict::Revert),
-        Ok(Reply::Txn(_)) => Ok(Verdict::ChangedMeanwhile),
-        Err(Error::LeaseNotFound) => Ok(Verdict::LeaseEnded),
-        Err(Error::PermissionDenied) => Ok(Verdict::NotPermitted),
-        other => Err(unexpected(other)),
+    let context = Context {
+        extra_bytes: txn.compare[0].range.key.len() + STEP_OVERHEAD_BYTES,
+        ..context.clone()
+    };
+    match core.write(&context, Command::Txn(txn)).await {
+        Ok(answer) => match answer.reply {
+            Reply::Txn(txn) if txn.succeeded => Ok(Verdict::Revert),
+            Reply::Txn(_) => Ok(Verdict::ChangedMeanwhile),
+            _ => Err(unexpected_reply()),
+        },
+        Err(error) => match error.refusal() {
+            Some(Error::LeaseNotFound) => Ok(Verdict::LeaseEnded),
+            Some(Error::PermissionDenied) => Ok(Verdict::NotPermitted),
+            _ => Err(error.into()),
+        },
     }
 }
 

@@ -4,8 +4,8 @@ use kvorum_api::core::Core;
 use kvorum_api::space::{Limits, setting};
 use kvorum_model::units::rounded_size;
 use kvorum_model::{Command, Quotas, Setting};
+use kvorum_proto::Outcome;
 use kvorum_proto::kvorum::v1::QuotaChange;
-use kvorum_proto::refused;
 use tonic::Status;
 
 use kvorum_api::context::Context;
@@ -54,14 +54,13 @@ pub(super) fn changed(core: &Core, change: QuotaChange) -> Result<Option<Quotas>
 
 pub(super) async fn write(core: &Core, context: &Context, quotas: Quotas) -> Result<(), Status> {
     let command = Command::ClusterSetting(Setting::Quotas(quotas));
-    let applied = core.write(context, command).await?;
-    applied.result.map_err(|error| refused(&error))?;
+    core.write(context, command).await?;
     // A member with a full disk leaves the write to the leader, and may not have applied it.
     core.barrier(context).await?;
     if core.handle.state().cluster().quotas.unwrap_or_default() != quotas {
-        return Err(Status::aborted(
+        return Err(Outcome::NotApplied.mark(Status::aborted(
             "kvorum: another request has changed the quotas at the same time; check `kvorum settings`, and try again",
-        ));
+        )));
     }
     tracing::info!(
         quota_bytes = quotas.quota_bytes,

@@ -3,12 +3,12 @@
 
 use std::time::Instant;
 
-use kvorum_model::{KeyValue, Reply, ResponseOp, TxnResponse};
+use kvorum_model::{KeyValue, Reply, ResponseOp, Revision, TxnResponse};
 use kvorum_mvcc::{Applied, ReadError, Reserve, Unread, Values};
-use kvorum_proto::Outcome;
 use tonic::Status;
 
 use super::reads::{Answered, Reads};
+use crate::errors::{Cause, RequestError};
 use crate::memory::PIECE_BYTES;
 use crate::memory::budget::Held;
 use crate::replica::local::{AtRevision, LocalState};
@@ -20,55 +20,58 @@ const SENDING_BYTES: usize = 2 << 20;
 /// A record with a placeholder takes this many times its size, in two lists and its own allocation.
 const PLACEHOLDER_FACTOR: usize = 4;
 
-/// The answer to a transaction or another write.
+/// The answer to a write that has succeeded, or to a transaction that only reads.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Answer {
-    /// The outcome. For a transaction that only reads, the index and the term are 0.
-    pub applied: Applied,
+    /// What the state machine has replied.
+    pub reply: Reply,
+    /// The revision for the header of the response.
+    pub revision: Revision,
+    /// The log index of the write; 0 for a transaction that only reads.
+    pub index: u64,
+    /// The term of the write; 0 for a transaction that only reads.
+    pub term: u64,
     /// Reads the values if the records have placeholders for them.
     pub values: Option<Values>,
     /// The reserved memory, which is released on drop; `None` if the answer is small.
     pub held: Option<Held>,
 }
 
+impl Answer {
+    /// An answer without placeholders and without a reservation. Fails if the state machine has refused the entry.
+    #[inline]
+    pub(crate) fn of(applied: Applied) -> Result<Answer, RequestError> {
+        Ok(Answer {
+            reply: applied.result.map_err(RequestError::refused)?,
+            revision: applied.revision,
+            index: applied.index,
+            term: applied.term,
+            values: None,
+            held: None,
+        })
+    }
+}
+
 impl From<Answered<TxnResponse>> for Answer {
     fn from(Answered { seen, held }: Answered<TxnResponse>) -> Self {
-        let applied = Applied {
-            origin: Default::default(),
+        Answer {
+            reply: Reply::Txn(seen.answer),
+            revision: seen.revision,
             index: 0,
             term: 0,
-            revision: seen.revision,
-            result: Ok(Reply::Txn(seen.answer)),
-        };
-        Answer {
-            applied,
             values: None,
             held,
         }
     }
 }
 
-impl From<Applied> for Answer {
-    /// For a reply without records, which needs no reservation.
-    fn from(applied: Applied) -> Self {
-        Answer {
-            applied,
-            values: None,
-            held: None,
-        }
-    }
-}
-
 impl Reads {
     /// Counts an answer that is in memory already.
-    pub(crate) fn counted(&self, applied: Applied) -> Answer {
-        let bytes = applied.result.as_ref().map_or(0, reply_bytes);
-        Answer {
-            applied,
-            values: None,
-            held: (bytes > PIECE_BYTES).then(|| self.memory().responses().charge(bytes).into()),
-        }
+    pub(crate) fn counted(&self, applied: Applied) -> Result<Answer, RequestError> {
+        let mut answer = Answer::of(applied)?;
+        let bytes = reply_bytes(&answer.reply);
+        answer.held = (bytes > PIECE_BYTES).then(|| self.memory().responses().charge(bytes).into());
+        Ok(answer)
     }
 
     /// Reads an answer. With `in_parts`, a large one gets placeholders.
@@ -77,7 +80,7 @@ impl Reads {
         unread: Unread,
         in_parts: bool,
         deadline: Instant,
-    ) -> Result<Answer, Status> {
+    ) -> Result<Answer, RequestError> {
         let in_parts = in_parts && unread.can_have_placeholders();
         let read = move |_: &dyn LocalState, reserve: &Reserve<'_>| {
             let whole_max = if in_parts { WHOLE_BYTES_MAX } else { usize::MAX };
@@ -104,9 +107,9 @@ impl Reads {
             .await?;
         let (applied, values) = seen.answer;
         Ok(Answer {
-            applied,
             values,
             held,
+            ..Answer::of(applied)?
         })
     }
 
@@ -116,20 +119,17 @@ impl Reads {
         unread: Unread,
         in_parts: bool,
         deadline: Instant,
-    ) -> Result<Answer, Status> {
+    ) -> Result<Answer, RequestError> {
         let revision = unread.outline().revision;
-        self.answer(unread, in_parts, deadline).await.map_err(|status| {
-            tracing::warn!(
-                revision,
-                error = status.message(),
-                "cannot read the answer to an applied write"
-            );
-            let why = status.message().trim_start_matches("kvorum: ");
+        self.answer(unread, in_parts, deadline).await.map_err(|error| {
+            tracing::warn!(revision, %error, "cannot read the answer to an applied write");
+            let why = error.to_string();
+            let why = why.trim_start_matches("kvorum: ");
             let text = format!(
                 "kvorum: the write was applied at revision {revision}, but its answer cannot be sent: {why}"
             );
             // Not `Unavailable`: clients would send the write again.
-            Outcome::Unknown.mark(Status::aborted(text))
+            Cause::Worded(Status::aborted(text)).in_doubt()
         })
     }
 }

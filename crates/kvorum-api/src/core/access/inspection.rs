@@ -89,8 +89,7 @@ impl Core {
     /// Waits for all acknowledged writes, in a standby for those of the primary, unless the caller accepts stale reads.
     async fn await_current_state(&self, context: &Context) -> Result<(), Status> {
         if !context.local {
-            self.barrier(context).await?;
-            self.source_barrier(context).await?;
+            self.await_acknowledged_writes(context).await?;
         }
         Ok(())
     }

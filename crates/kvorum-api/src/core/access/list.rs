@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::task::{Context as TaskContext, Poll};
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use kvorum_model::{
     Access, Caller, KeyRange, KeyValue, RangeRequest, RangeResponse, Revision, SortOrder, SortTarget,
 };
@@ -24,6 +25,7 @@ use super::reads::{Answered, Reads, range_bytes, state_status};
 use crate::audit::{RequestAudit, Subject};
 use crate::context::Context;
 use crate::core::Core;
+use crate::errors::RequestError;
 use crate::fair::for_this_connection;
 use crate::memory::budget::{Budget, Held};
 use crate::replica::handle::ReplicaHandle;
@@ -81,7 +83,7 @@ impl List {
         context: &Context,
         caller: Option<Caller>,
         request: RangeRequest,
-    ) -> Result<List, Status> {
+    ) -> Result<List, RequestError> {
         let mut rest = Box::new(Rest {
             handle: core.handle.clone(),
             reads: core.reads.clone(),
@@ -113,7 +115,12 @@ impl List {
         self.rest.is_none()
     }
 
-    /// The first part.
+    /// The value of the only key that was read; `None` if that key does not exist.
+    pub fn into_value(mut self) -> Option<Bytes> {
+        self.first.seen.answer.kvs.pop().map(|kv| kv.value)
+    }
+
+    /// The first part, which is the whole answer unless the context has allowed parts.
     pub fn into_first(self) -> Part {
         self.first
     }
@@ -314,7 +321,7 @@ impl Rest {
         future.await
     }
 
-    async fn next(&mut self, deadline: Instant) -> Result<Part, Status> {
+    async fn next(&mut self, deadline: Instant) -> Result<Part, RequestError> {
         let reads = self.reads.clone();
         let budget = reads.memory().responses();
         if !budget.has_spare(2 * self.part_bytes) {
@@ -357,7 +364,7 @@ impl Rest {
         while let Ok(place) = self.wait_for(parts.reserve()).await {
             let deadline = self.handle.deadline(None).max(Instant::now() + MEMORY_TIMEOUT);
             let part = tokio::select! {
-                part = self.next(deadline) => part,
+                part = self.next(deadline) => part.map_err(Status::from),
                 () = parts.closed() => break,
             };
             if let Err(status) = &part {

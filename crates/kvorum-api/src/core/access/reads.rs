@@ -16,6 +16,7 @@ use tonic::{Code, Status};
 
 use super::answers::Answer;
 pub use crate::blocking::blocking;
+use crate::errors::RequestError;
 use crate::fair::FairQueue;
 use crate::memory::budget::{Budget, Held, Reserved};
 use crate::memory::{ClientMemory, PIECE_BYTES};
@@ -106,7 +107,7 @@ impl Reads {
         &self,
         request: RangeRequest,
         deadline: Instant,
-    ) -> Result<Answered<RangeResponse>, Status> {
+    ) -> Result<Answered<RangeResponse>, RequestError> {
         let state = self.handle.state();
         let reserved = match self.large_record(&request) {
             Some(bytes) => Some(Box::pin(self.reserve(bytes, deadline)).await?),
@@ -136,14 +137,14 @@ impl Reads {
     pub(super) async fn whole_if_short(
         &self,
         request: &RangeRequest,
-    ) -> Option<Result<Answered<RangeResponse>, Status>> {
+    ) -> Option<Result<Answered<RangeResponse>, RequestError>> {
         let state = &**self.handle.state();
         if !admit_short(keys_to_read(state, request)).await {
             return None;
         }
         let seen = if_short(|| state.range(request, SMALL_ANSWER_BYTES))?;
         match covered(seen, range_bytes, self.memory.responses(), None) {
-            Attempt::Done(answered) => Some(answered.map_err(state_status)),
+            Attempt::Done(answered) => Some(answered.map_err(RequestError::from)),
             Attempt::Needs(_) => None,
         }
     }
@@ -153,7 +154,7 @@ impl Reads {
         &self,
         txn: TxnRequest,
         deadline: Instant,
-    ) -> Result<Answered<TxnResponse>, Status> {
+    ) -> Result<Answered<TxnResponse>, RequestError> {
         let state = self.handle.state();
         let may_be_short = touches_only_points(&txn) || admit_short(state.facts().keys).await;
         let read =
@@ -163,13 +164,17 @@ impl Reads {
     }
 
     /// Like [`Self::txn`], but a large answer has placeholders.
-    pub(super) async fn txn_in_parts(&self, txn: TxnRequest, deadline: Instant) -> Result<Answer, Status> {
+    pub(super) async fn txn_in_parts(
+        &self,
+        txn: TxnRequest,
+        deadline: Instant,
+    ) -> Result<Answer, RequestError> {
         let state = self.state();
         if (touches_only_points(&txn) || admit_short(state.facts().keys).await)
             && let Some(seen) = if_short(|| state.read_txn(&txn, SMALL_ANSWER_BYTES))
             && let Attempt::Done(answered) = covered(seen, txn_bytes, self.memory.responses(), None)
         {
-            return answered.map(Answer::from).map_err(state_status);
+            return Ok(answered?.into());
         }
         let long = async {
             let unread = self.long(move |state| state.unread_txn(&txn)).await?;
@@ -242,7 +247,7 @@ impl Reads {
         deadline: Instant,
         mut read: impl Fn(&dyn LocalState, &Reserve<'_>) -> Result<AtRevision<T>, StateError> + Send + 'static,
         bytes_of: fn(&T) -> usize,
-    ) -> Result<Answered<T>, Status> {
+    ) -> Result<Answered<T>, RequestError> {
         let budget = self.memory.responses();
         loop {
             let attempt;
@@ -259,7 +264,7 @@ impl Reads {
                 (attempt, read) = Box::pin(self.threads.read(work)).await?;
             }
             let bytes = match attempt {
-                Attempt::Done(answered) => return answered.map_err(state_status),
+                Attempt::Done(answered) => return Ok(answered?),
                 Attempt::Needs(bytes) => bytes,
             };
             reserved = Some(Box::pin(self.reserve(bytes, deadline)).await?);
@@ -326,16 +331,24 @@ fn if_short<T>(read: impl FnOnce() -> Result<T, StateError>) -> Option<Result<T,
     }
 }
 
+impl From<StateError> for RequestError {
+    fn from(error: StateError) -> Self {
+        let status = match error {
+            StateError::Refused(error) => return RequestError::refused_read(error),
+            StateError::TooLarge => Reason::AnswerTooLarge.refusal(
+                Code::ResourceExhausted,
+                "kvorum: the answer is too large: it must be built in memory and exceeds KVORUM_RANGE_BYTES_MAX; set `limit` in the request, \
+                 or read the range in key order with Range or RangeStream",
+            ),
+            StateError::Failed(_) => Status::unavailable(error.to_string()),
+        };
+        status.into()
+    }
+}
+
 /// Converts an error of the local state to a gRPC status.
 pub fn state_status(error: StateError) -> Status {
-    match error {
-        StateError::Refused(error) => kvorum_proto::status_of(&error),
-        StateError::TooLarge => Reason::AnswerTooLarge.refusal(Code::ResourceExhausted,
-            "kvorum: the answer is too large: it must be built in memory and exceeds KVORUM_RANGE_BYTES_MAX; set `limit` in the request, \
-             or read the range in key order with Range or RangeStream",
-        ),
-        StateError::Failed(_) => Status::unavailable(error.to_string()),
-    }
+    RequestError::from(error).into()
 }
 
 /// Estimates how many keys a range request reads.

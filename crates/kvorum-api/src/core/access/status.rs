@@ -17,7 +17,7 @@ use crate::audit::{Proof, Subject};
 use crate::auth::status_tokens::{self, is_status_token};
 use crate::context::Context;
 use crate::core::Core;
-use crate::errors::ReadError;
+use crate::errors::Cause;
 
 /// A caller that may see the state of members.
 #[derive(Clone, Copy, Debug)]
@@ -120,7 +120,7 @@ impl Core {
         };
         context.audit.user(&user, Proof::Token);
         if self.handle.lost_files().is_none() {
-            return Err(ReadError::NoLeader.into());
+            return Err(Cause::NoLeader.of_read().into());
         }
         if !self.handle.state().auth().has_role(&user, ROOT_ROLE) {
             context.audit.denied(Subject::Nothing, &Error::PermissionDenied);
