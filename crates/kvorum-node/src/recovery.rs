@@ -175,7 +175,7 @@ pub fn assemble<D: Disk, S: Store>(
 }
 
 /// Assembles a replica whose store is so damaged that it cannot be opened. `placeholder` is an empty state machine that
-/// takes the store's place until the rebuild. The replica begins as after [`Node::store_damaged`].
+/// takes the store's place until the rebuild. The replica begins as after [`Input::StoreDamaged`](crate::Input::StoreDamaged).
 pub fn assemble_damaged<D: Disk, S: Store>(
     options: Options,
     wal: Wal<D>,

@@ -175,7 +175,9 @@ mod tests {
             kept_bytes: 6,
             key_file_bytes: 7,
         };
-        let bodies: [(TermBody, u32, u8, &[u64], &[u8]); _] = [
+        /// The body, its level, its kind, and the numbers and the bytes after the term.
+        type Row = (TermBody, u32, u8, &'static [u64], &'static [u8]);
+        let bodies: [Row; _] = [
             (announcement(true, 2), 7, 10, &[], &[1, 2]),
             (announcement(false, 1), 7, 10, &[], &[0, 1]),
             (
