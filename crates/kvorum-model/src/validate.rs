@@ -85,7 +85,7 @@ impl SizedCommand<'_> {
 
 impl RangeRequest {
     /// Whether it may be read. Its revision is the state's matter. A key above the cluster's limit is only absent.
-    pub fn validate(&self, _limits: &CommandLimits) -> Result<(), Error> {
+    pub fn validate(&self) -> Result<(), Error> {
         check_key_range(&self.range, limits::KEY_BYTES_CEILING)
     }
 }
@@ -221,7 +221,7 @@ fn check_txn(txn: &TxnRequest, limits: &CommandLimits, budget: usize, depth: usi
     }
     for op in txn.success.iter().chain(&txn.failure) {
         match op {
-            RequestOp::Range(request) => request.validate(limits)?,
+            RequestOp::Range(request) => request.validate()?,
             RequestOp::Put(request) => check_put(request, limits)?,
             RequestOp::DeleteRange(request) => check_delete(request, limits)?,
             RequestOp::Txn(nested) => check_txn(nested, limits, budget - ops, depth + 1)?,
@@ -560,7 +560,7 @@ mod tests {
                 range: range.clone(),
                 ..RangeRequest::default()
             };
-            assert_eq!(read.validate(&limits), Ok(()));
+            assert_eq!(read.validate(), Ok(()));
             Command::DeleteRange(DeleteRangeRequest {
                 range,
                 prev_kv: false,

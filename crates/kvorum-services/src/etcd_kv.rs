@@ -235,8 +235,7 @@ impl EtcdKv {
         let request = parse_range(&mut context, request.into_inner())?;
         if !is_streamable(&request) {
             // etcd reports an invalid request first.
-            let valid = request.validate(&self.0.handle.limits());
-            valid.map_err(|error| status_of(&error))?;
+            request.validate().map_err(|error| status_of(&error))?;
             return Err(Status::unimplemented(
                 "etcdserver: RangeStream neither sorts nor filters by revision",
             ));

@@ -282,8 +282,7 @@ impl Core {
     /// Reads a range. The read is linearizable unless the context is `local`. If the context allows it, a long answer in key order
     /// comes in several parts, so that it can be sent while it is read.
     pub async fn read(&self, context: &Context, request: RangeRequest) -> Result<List, RequestError> {
-        self.prepare_read(context, |limits| request.validate(limits))
-            .await?;
+        self.prepare_read(context, |_| request.validate()).await?;
         self.metrics.ranges.add_one();
 
         let passed = self.may_read(context, &request.range).await?;

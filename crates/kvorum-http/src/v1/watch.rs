@@ -124,8 +124,7 @@ fn read_of(range: &KeyRange) -> RangeRequest {
 /// Checks the permission, and waits until this member has all acknowledged writes, so that no copy goes back in time.
 async fn admit(core: &Core, context: &Context, range: &KeyRange) -> Result<MayWatch, Status> {
     core.handle.require_changes(true)?;
-    core.prepare_read(context, |limits| read_of(range).validate(limits))
-        .await?;
+    core.prepare_read(context, |_| read_of(range).validate()).await?;
     let permitted = core.may_watch(context, range).await;
     permitted.map_err(|error| status_of(&error))
 }
