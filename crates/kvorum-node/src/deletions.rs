@@ -192,7 +192,7 @@ impl Node {
             self.deletions.report_at = self.now + REPORT_INTERVAL;
             for member in self.raft.latest_configuration().members() {
                 if member != self.id() && self.raft.latest_configuration().is_voter(member) {
-                    self.send_in_term(context, member, self.raft.term(), TermBody::Room(room));
+                    context.send_in_term(member, self.raft.term(), TermBody::Room(room));
                 }
             }
         }

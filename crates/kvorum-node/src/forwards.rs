@@ -6,8 +6,8 @@
 //! - It is bound, the leader has answered its *recall* with an index, and this member has applied that index without
 //!   meeting it. Otherwise a forward that a connection lost would wait for the next election.
 //!
-//! The last two proofs need every committed entry to pass [`Node::find_forwards`], so a snapshot voids them. A forward to a
-//! leader of 0.3.0 is not bound: its outcome is unknown if the answer does not arrive.
+//! The last two proofs need every committed entry to pass [`Node::find_forwards`], so a snapshot voids them. A forward of
+//! only this member's own writes is not bound: its outcome is unknown if the answer does not arrive.
 
 use std::collections::BTreeMap;
 
@@ -149,11 +149,11 @@ impl Node {
                 .iter()
                 .map(|proposal| proposal.command.clone())
                 .collect();
-            let bound = self.binding(leader, &proposals);
+            let bound = self.binding(&proposals);
             match bound {
                 Some(binding) => {
                     let id = self.forward_id(number);
-                    self.send_in_term(context, leader, binding.term, TermBody::Forward { id, commands });
+                    context.send_in_term(leader, binding.term, TermBody::Forward { id, commands });
                 }
                 None => context.send(leader, PeerBody::Forward { id: number, commands }),
             }
@@ -172,11 +172,8 @@ impl Node {
         ForwardId { boot, number }
     }
 
-    /// `None` if the leader runs 0.3.0, or if no client waits for the batch.
-    fn binding(&self, leader: MemberId, proposals: &[Proposal]) -> Option<Binding> {
-        if !self.reads_term_messages(leader) {
-            return None;
-        }
+    /// `None` if no client waits for the batch.
+    fn binding(&self, proposals: &[Proposal]) -> Option<Binding> {
         let offset = proposals
             .iter()
             .position(|proposal| proposal.seq & Node::INTERNAL == 0)?;
@@ -314,7 +311,7 @@ impl Node {
         });
         // FW6: the callers retry, so a slow leader would otherwise spend all its time on attempts that have timed out.
         for (leader, term, number) in abandoned {
-            self.send_in_term(context, leader, term, TermBody::Abandon(number));
+            context.send_in_term(leader, term, TermBody::Abandon(number));
         }
         context.fail(seqs(&unknown), WriteFailure::LeaderLost);
     }
@@ -331,7 +328,7 @@ impl Node {
             .find_map(|(number, forward)| (*forward.recall_due(term)? <= now).then_some(*number));
         if let Some(number) = overdue {
             let leader = self.forwards.by_number[&number].leader;
-            self.send_in_term(context, leader, term, TermBody::Recall(self.forward_id(number)));
+            context.send_in_term(leader, term, TermBody::Recall(self.forward_id(number)));
         }
     }
 
@@ -385,7 +382,7 @@ impl Node {
         {
             self.recalls.insert(from, term, up_to);
             let last = self.raft.last().index;
-            self.send_in_term(context, from, term, TermBody::Recalled { up_to, last });
+            context.send_in_term(from, term, TermBody::Recalled { up_to, last });
         }
     }
 }

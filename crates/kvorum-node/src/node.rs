@@ -25,7 +25,6 @@ use crate::readiness::CatchUp;
 use crate::reads::Reads;
 use crate::retention::Retention;
 use crate::slowness::Slowness;
-use crate::term_messages::TermMessages;
 use crate::upgrade::Upgrading;
 use crate::wire::{PeerBody, PeerMessage, Refusal};
 use crate::writes::Writes;
@@ -86,7 +85,8 @@ pub struct Node {
     pub(crate) canceled: CanceledWrites,
     pub(crate) forwards: Forwards,
     pub(crate) recalls: Recalls,
-    pub(crate) term_messages: TermMessages,
+    /// When the leader sends its next announcements.
+    pub(crate) announce_at: Micros,
     pub(crate) pacing: Pacing,
     pub(crate) slowness: Slowness,
     pub(crate) retention: Retention,
@@ -174,7 +174,7 @@ impl Node {
             canceled: CanceledWrites::default(),
             forwards: Forwards::default(),
             recalls: Recalls::default(),
-            term_messages: TermMessages::default(),
+            announce_at: 0,
             pacing: Pacing::default(),
             slowness: Slowness::default(),
             retention: Retention::default(),

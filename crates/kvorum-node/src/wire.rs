@@ -172,14 +172,6 @@ impl PeerMessage {
         }
     }
 
-    /// Whether a peer can read it, by the feature level in that peer's Hello.
-    pub fn is_readable_at(&self, feature_level: u32) -> bool {
-        match &self.body {
-            PeerBody::InTerm { body, .. } => feature_level >= body.feature_level(),
-            _ => true,
-        }
-    }
-
     /// The connection it takes.
     pub fn lane(&self) -> Lane {
         match &self.body {

@@ -12,11 +12,6 @@ pub type InputSender = Arc<dyn Fn(Input) + Send + Sync>;
 #[allow(clippy::large_enum_variant)] // Nearly all notices are inputs; a box would cost each of them an allocation.
 pub(crate) enum Notice {
     Input(Input),
-    /// See [`kvorum_node::Node::peer_connected`].
-    PeerConnected {
-        peer: u64,
-        feature_level: u32,
-    },
     /// See [`kvorum_node::Node::note_space`].
     Space {
         free_bytes: u64,

@@ -85,7 +85,6 @@ pub(super) struct Shared {
     history: OwnHistory,
     pub(super) replica: ReplicaHandle,
     pub(super) inbox: InputSender,
-    notices: NoticeSender,
     incoming: IncomingStreams,
     pub(super) on_end: OnEnd,
     metrics: Arc<Metrics>,
@@ -121,17 +120,13 @@ impl PeerNet {
         on_end: OnEnd,
         metrics: Arc<Metrics>,
     ) -> Self {
-        let inbox: InputSender = {
-            let notices = notices.clone();
-            Arc::new(move |input| notices(Notice::Input(input)))
-        };
+        let inbox: InputSender = Arc::new(move |input| notices(Notice::Input(input)));
         let shared = Arc::new(Shared {
             calls,
             links: Mutex::new(links),
             history,
             replica,
             inbox,
-            notices,
             incoming: IncomingStreams::default(),
             on_end,
             metrics,

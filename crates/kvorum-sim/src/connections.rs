@@ -312,7 +312,6 @@ impl Process {
                 Ok(_) => {
                     wire.open = Some((host, life));
                     wire.dialer.connected();
-                    self.replica.node.peer_connected(peer, hello.feature_level);
                     return None;
                 }
                 Err(why) => (why, true, None),

@@ -693,9 +693,6 @@ impl Process {
         match frame {
             Frame::Core(bytes) | Frame::Call(bytes) | Frame::Forward { bytes, .. } => {
                 match PeerMessage::decode(bytes) {
-                    Ok(message) if !message.is_readable_at(self.feature_level) => {
-                        env.fail(format!("member {} gets a message of a newer version", self.id));
-                    }
                     Ok(message) => self.hear(env, from, message),
                     Err(error) => env.fail(format!(
                         "member {} cannot read a message of {from}: {error}",

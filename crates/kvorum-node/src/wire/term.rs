@@ -53,18 +53,6 @@ pub enum TermBody {
 }
 
 impl TermBody {
-    /// Members that can run this feature level read the first kinds, whatever the level of their cluster is.
-    pub(crate) const FIRST_LEVEL: u32 = 7;
-
-    /// Members that can run this feature level read the body.
-    pub(crate) fn feature_level(&self) -> u32 {
-        match self {
-            TermBody::Room(_) => 9,
-            TermBody::Abandon(_) => 10,
-            _ => TermBody::FIRST_LEVEL,
-        }
-    }
-
     /// A recall travels behind its forwards, so that it spares those that are only slow.
     pub(super) fn lane(&self) -> Lane {
         match self {
@@ -175,30 +163,28 @@ mod tests {
             kept_bytes: 6,
             key_file_bytes: 7,
         };
-        /// The body, its level, its kind, and the numbers and the bytes after the term.
-        type Row = (TermBody, u32, u8, &'static [u64], &'static [u8]);
+        /// The body, its kind, and the numbers and the bytes after the term.
+        type Row = (TermBody, u8, &'static [u64], &'static [u8]);
         let bodies: [Row; _] = [
-            (announcement(true, 2), 7, 10, &[], &[1, 2]),
-            (announcement(false, 1), 7, 10, &[], &[0, 1]),
+            (announcement(true, 2), 10, &[], &[1, 2]),
+            (announcement(false, 1), 10, &[], &[0, 1]),
             (
                 TermBody::Forward { id, commands },
-                7,
                 11,
                 &[5, 6],
                 b"\x03\0\0\0one\0\0\0\0",
             ),
-            (TermBody::Recall(id), 7, 12, &[5, 6], &[]),
-            (TermBody::Recalled { up_to: id, last: 9 }, 7, 13, &[5, 6, 9], &[]),
-            (TermBody::Room(room), 9, 14, &[4, 5, 6, 7], &[]),
-            (TermBody::Abandon(6), 10, 15, &[6], &[]),
+            (TermBody::Recall(id), 12, &[5, 6], &[]),
+            (TermBody::Recalled { up_to: id, last: 9 }, 13, &[5, 6, 9], &[]),
+            (TermBody::Room(room), 14, &[4, 5, 6, 7], &[]),
+            (TermBody::Abandon(6), 15, &[6], &[]),
         ];
-        for (body, level, kind, numbers, rest) in bodies {
+        for (body, kind, numbers, rest) in bodies {
             let message = PeerMessage {
                 from: 1,
                 to: 2,
                 body: PeerBody::InTerm { term: 3, body },
             };
-            assert!(message.is_readable_at(level) && !message.is_readable_at(level - 1));
 
             let mut expected = vec![1, kind];
             for number in [1, 2, 3].iter().chain(numbers) {

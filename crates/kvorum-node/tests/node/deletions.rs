@@ -302,10 +302,8 @@ fn puts_stop_as_soon_as_the_reports_of_a_hindered_majority_show_full_disks() {
 }
 
 #[test]
-fn disks_are_reported_only_while_one_is_tight_and_never_to_older_versions() {
+fn disks_are_reported_only_while_one_is_tight() {
     let mut member = Follower::new();
-    member.node.peer_connected(2, 9);
-    member.node.peer_connected(3, 8);
     let mut sent_with = |free_bytes| -> Vec<PeerMessage> {
         member.node.note_room(DiskRoom {
             kept_bytes: 7,
@@ -318,9 +316,7 @@ fn disks_are_reported_only_while_one_is_tight_and_never_to_older_versions() {
         member.pass(200_000).into_iter().filter_map(in_term).collect()
     };
     assert_eq!(sent_with(AMPLE), []);
-    let [report] = &sent_with(100)[..] else {
-        panic!("not one report")
-    };
-    assert!(report.to == 2 && !report.is_readable_at(8));
-    assert_eq!(PeerMessage::decode(report.encode()).as_ref(), Ok(report));
+    let reports = sent_with(100);
+    assert!(reports.iter().map(|report| report.to).eq([2, 3]));
+    assert_eq!(PeerMessage::decode(reports[0].encode()).as_ref(), Ok(&reports[0]));
 }

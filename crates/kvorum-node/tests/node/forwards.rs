@@ -113,6 +113,15 @@ pub fn forwards(effects: &[Effect]) -> Vec<(MemberId, Token, Bytes)> {
             body: PeerBody::Forward { id, commands },
             ..
         }) => Some((*to, *id, commands[0].clone())),
+        Effect::Send(PeerMessage {
+            to,
+            body:
+                PeerBody::InTerm {
+                    body: TermBody::Forward { id, commands },
+                    ..
+                },
+            ..
+        }) => Some((*to, id.number, commands[0].clone())),
         _ => None,
     };
     effects.iter().filter_map(forward).collect()

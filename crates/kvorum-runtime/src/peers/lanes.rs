@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
-use crate::inbox::{InputSender, Notice};
+use crate::inbox::InputSender;
 use crate::peers::dial::{PINGS, ROUND_TRIP_TIMEOUT, client_on, greet, no_reply, was_refused};
 use crate::peers::history::Compared;
 use crate::peers::patience::Patience;
@@ -105,10 +105,6 @@ pub(crate) async fn run_lane(
                 tracing::debug!(peer = %format_args!("{id:016x}"), address, ?lane, "connected to peer");
                 dialer.connected();
                 patience.reset();
-                (shared.notices)(Notice::PeerConnected {
-                    peer: id,
-                    feature_level: stream.feature_level,
-                });
                 let _open = Open::new(&outbox.peer_metrics);
                 // The set ends its task when the connection ends.
                 let mut comparing = JoinSet::new();
@@ -161,8 +157,6 @@ struct Opened {
     answers: Streaming<Frame>,
     /// The connection, if histories are to be compared on it while it is open.
     to_compare: Option<Channel>,
-    /// The newest feature level that the peer can run.
-    feature_level: u32,
 }
 
 async fn open(shared: &Arc<Shared>, id: u64, address: &str, lane: Lane) -> Result<Opened, Status> {
@@ -182,7 +176,6 @@ async fn open(shared: &Arc<Shared>, id: u64, address: &str, lane: Lane) -> Resul
         frames,
         answers,
         to_compare,
-        feature_level: hello.feature_level,
     })
 }
 
@@ -312,11 +305,6 @@ async fn pump(mut stream: Opened, outbox: &mut Outbox, timeout: &ResponseTimeout
                     return Some(Interruption::Closed);
                 };
                 let message = message?;
-                // The peer went back to an older version, and the replica had not learned that yet.
-                if !message.is_readable_at(stream.feature_level) {
-                    outbox.report_unreachable(Some(message));
-                    continue;
-                }
                 outbox.handed = message.forward().unwrap_or(outbox.handed);
                 unanswered.sent(timeout.after(&message));
                 let payload = message.encode();

@@ -148,7 +148,6 @@ fn feed(node: &mut Node, batch: &mut Batch<Notice>, outlets: &Outlets, effects: 
                 }
                 node.step(now, input, effects);
             }
-            Notice::PeerConnected { peer, feature_level } => node.peer_connected(peer, feature_level),
             Notice::Space {
                 free_bytes,
                 store_bytes,

@@ -20,14 +20,6 @@ fn forward_id(number: Token) -> ForwardId {
 }
 
 impl Follower {
-    /// Follows member 2 in term 2. Both peers run this version.
-    fn connected() -> Follower {
-        let mut follower = Follower::new();
-        follower.node.peer_connected(2, 7);
-        follower.node.peer_connected(3, 7);
-        follower
-    }
-
     fn write(&mut self, seqs: &[u64]) -> Vec<Effect> {
         let deadline = self.now + 8_000_000;
         let proposal = |&seq: &u64| Proposal {
@@ -164,7 +156,7 @@ impl Follower {
 
 #[test]
 fn fw1_a_leader_appends_only_forwards_of_its_term() {
-    let mut member = Follower::connected();
+    let mut member = Follower::new();
     member.lead();
     assert!(member.refuses(2, forward_id(1)));
     assert!(member.refuses(4, forward_id(2)));
@@ -173,7 +165,7 @@ fn fw1_a_leader_appends_only_forwards_of_its_term() {
 
 #[test]
 fn fw2_a_forward_without_an_answer_waits_until_its_deadline() {
-    let mut follower = Follower::connected();
+    let mut follower = Follower::new();
     follower.write(&[7]);
     let id = follower.expect_forward(2, &[7]);
     assert_eq!(failures(&follower.step(unreachable(2, id.number, &[]))), []);
@@ -186,7 +178,7 @@ fn fw2_a_forward_without_an_answer_waits_until_its_deadline() {
 
 #[test]
 fn fw2_a_forward_is_proposed_again_after_an_entry_of_a_later_term() {
-    let mut follower = Follower::connected();
+    let mut follower = Follower::new();
     follower.write(&[7]);
     follower.expect_forward(2, &[7]);
     follower.apply(2, 90);
@@ -199,7 +191,7 @@ fn fw2_a_forward_is_proposed_again_after_an_entry_of_a_later_term() {
 
 #[test]
 fn fw2_only_the_lost_part_of_a_batch_is_proposed_again() {
-    let mut follower = Follower::connected();
+    let mut follower = Follower::new();
     follower.write(&[Node::INTERNAL, 7, 8, Node::INTERNAL, 9]);
     follower.bound_forwards();
     follower.apply(2, Node::INTERNAL);
@@ -210,7 +202,7 @@ fn fw2_only_the_lost_part_of_a_batch_is_proposed_again() {
 
 #[test]
 fn fw2_a_write_is_not_proposed_again_after_its_deadline() {
-    let mut follower = Follower::connected();
+    let mut follower = Follower::new();
     follower.write(&[7, 8]);
     follower.bound_forwards();
     follower.apply(2, 7);
@@ -221,17 +213,16 @@ fn fw2_a_write_is_not_proposed_again_after_its_deadline() {
 
 #[test]
 fn fw2_a_deposed_leader_forwards_its_overwritten_writes() {
-    let mut member = Follower::connected();
+    let mut member = Follower::new();
     member.lead();
     member.write(&[7]);
-    member.node.peer_connected(4, 7);
     assert_eq!(failures(&member.apply(4, 90)), []);
     member.expect_forward(4, &[7]);
 }
 
 #[test]
 fn fw3_forwards_on_a_broken_connection_are_recalled() {
-    let mut follower = Follower::connected();
+    let mut follower = Follower::new();
     follower.write(&[7]);
     follower.expect_forward(2, &[7]);
     follower.write(&[8]);
@@ -260,7 +251,7 @@ fn fw3_forwards_on_a_broken_connection_are_recalled() {
 
 #[test]
 fn fw3_a_leader_appends_no_forward_after_its_recall() {
-    let mut member = Follower::connected();
+    let mut member = Follower::new();
     member.lead();
     for number in 1..=3 {
         assert!(!member.refuses(3, forward_id(number)));
@@ -278,7 +269,7 @@ fn fw3_a_leader_appends_no_forward_after_its_recall() {
 
 #[test]
 fn fw4_the_outcome_is_unknown_after_a_snapshot() {
-    let mut follower = Follower::connected();
+    let mut follower = Follower::new();
     follower.write(&[7]);
     follower.expect_forward(2, &[7]);
     follower.hear(3, 3);
@@ -296,10 +287,9 @@ fn fw4_the_outcome_is_unknown_after_a_snapshot() {
 }
 
 #[test]
-fn fw4_the_outcome_is_unknown_with_an_older_leader() {
-    let mut follower = Follower::connected();
-    follower.node.peer_connected(2, 6);
-    assert_eq!(forwards(&follower.write(&[7])).len(), 1);
+fn fw4_the_outcome_of_an_unbound_forward_is_unknown() {
+    let mut follower = Follower::new();
+    assert_eq!(forwards(&follower.propose(7)).len(), 1);
     follower.apply(3, 90);
     assert_eq!(
         failures(&follower.pass(2_100_000)),
@@ -310,18 +300,17 @@ fn fw4_the_outcome_is_unknown_with_an_older_leader() {
 
 #[test]
 fn fw5_a_deposed_leader_does_not_forward_a_canceled_write() {
-    let mut member = Follower::connected();
+    let mut member = Follower::new();
     member.lead();
     member.write(&[7, 8]);
     member.cancel(7);
-    member.node.peer_connected(4, 7);
     assert_eq!(failures(&member.apply(4, 90)), [(7, WriteFailure::Superseded)]);
     member.expect_forward(4, &[8]);
 }
 
 #[test]
 fn fw5_a_cancellation_may_precede_its_write() {
-    let mut follower = Follower::connected();
+    let mut follower = Follower::new();
     follower.cancel(7);
     follower.pass(100_000);
     assert_eq!(
@@ -333,7 +322,7 @@ fn fw5_a_cancellation_may_precede_its_write() {
 
 #[test]
 fn fw5_a_canceled_forward_fails_only_when_the_log_shows_that_it_is_lost() {
-    let mut follower = Follower::connected();
+    let mut follower = Follower::new();
     follower.write(&[7, 8]);
     follower.expect_forward(2, &[7, 8]);
     follower.cancel(7);
@@ -358,7 +347,7 @@ fn write_for_a_millisecond(member: &mut Follower) {
 #[test]
 fn fw5_an_abandoned_write_that_waits_for_a_leader_is_not_forwarded() {
     for depart in DEPARTURES {
-        let mut follower = Follower::connected();
+        let mut follower = Follower::new();
         write_for_a_millisecond(&mut follower);
         let id = follower.expect_forward(2, &[7]);
         follower.step(unreachable(2, 0, &[id.number]));
@@ -371,7 +360,7 @@ fn fw5_an_abandoned_write_that_waits_for_a_leader_is_not_forwarded() {
 #[test]
 fn fw5_an_abandoned_write_that_waits_for_the_log_is_not_appended() {
     for depart in DEPARTURES {
-        let mut member = Follower::connected();
+        let mut member = Follower::new();
         member.lead();
         for seq in 0..options(MemberRecord::default()).log_writes_open_max {
             member.write(&[100 + seq]);
@@ -386,7 +375,7 @@ fn fw5_an_abandoned_write_that_waits_for_the_log_is_not_appended() {
 
 #[test]
 fn fw6_a_leader_drops_a_waiting_forward_that_its_sender_has_abandoned() {
-    let mut member = Follower::connected();
+    let mut member = Follower::new();
     member.lead();
     let before = member.node.raft().last().index;
     for number in 1..=5 {
@@ -398,22 +387,19 @@ fn fw6_a_leader_drops_a_waiting_forward_that_its_sender_has_abandoned() {
 }
 
 #[test]
-fn fw6_only_a_leader_that_can_read_it_hears_of_an_abandoned_forward() {
-    for level in [9, 10] {
-        let mut follower = Follower::connected();
-        follower.node.peer_connected(2, level);
-        follower.write(&[7]);
-        let notice = TermBody::Abandon(follower.expect_forward(2, &[7]).number);
-        for (time, is_due) in [(7_000_000, false), (2_000_000, level == 10)] {
-            follower.pass(time);
-            assert_eq!(follower.sent_bodies().contains(&notice), is_due);
-        }
+fn fw6_the_leader_hears_of_an_abandoned_forward() {
+    let mut follower = Follower::new();
+    follower.write(&[7]);
+    let notice = TermBody::Abandon(follower.expect_forward(2, &[7]).number);
+    for (time, is_due) in [(7_000_000, false), (2_000_000, true)] {
+        follower.pass(time);
+        assert_eq!(follower.sent_bodies().contains(&notice), is_due);
     }
 }
 
 #[test]
 fn a_forward_is_sent_after_the_acknowledgements_of_its_round() {
-    let mut follower = Follower::connected();
+    let mut follower = Follower::new();
     let mut effects = follower.write(&[7]);
     effects.extend(follower.apply(2, 90));
     let is_forward = |effect: &Effect| matches!(effect, Effect::Send(message) if message.forward().is_some());
