@@ -26,7 +26,6 @@ pub enum HttpCall {
 
 /// The description of one gRPC method.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct MethodInfo {
     /// The full name of the service, `package.Service`.
     pub service: &'static str,
@@ -62,7 +61,6 @@ pub struct MethodInfo {
 
 /// Whether the requests and responses of a method are streams.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Shape {
     /// One request and one response.
     Unary,
@@ -75,7 +73,6 @@ pub enum Shape {
 /// The least that a caller needs. The functions in [`crate::core::access`] enforce it, because the check depends on the
 /// content of the request and has a fixed place among etcd's other errors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Permission {
     /// No credentials.
     Anyone,

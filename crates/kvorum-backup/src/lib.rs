@@ -47,7 +47,6 @@ pub use writer::{ForeignBackup, Frames, Member, Options, Standing, Status, Write
 
 /// Why a backup cannot be read or written. Each message is one line, and has no credentials.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// The location does not answer, or refuses. It may work later.
     #[error("{0}")]

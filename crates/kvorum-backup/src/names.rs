@@ -16,7 +16,6 @@ use time::format_description::well_known::Rfc3339;
 
 /// The state after one entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Point {
     /// The index of the entry.
     pub index: u64,

@@ -10,7 +10,6 @@ const JUMP_MS: u64 = 1000;
 
 /// Where a replay stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Stop {
     /// After this entry.
     Index(u64),
@@ -27,7 +26,6 @@ pub enum Stop {
 
 /// How to restore one moment.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Plan {
     /// Where to stop.
     pub stop: Stop,

@@ -103,7 +103,6 @@ pub trait Member: Send + Sync + 'static {
 
 /// A member's place in its cluster.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Standing {
     /// The UUID of the cluster.
     pub cluster: u128,
@@ -140,7 +139,6 @@ impl Tick {
 
 /// What is backed up, and how.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct Options {
     /// Where to.
     pub location: Location,
@@ -179,7 +177,6 @@ impl Options {
 
 /// The backup as one member sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Status {
     /// The name of the member that wrote last; empty if that is not known.
     pub writer: String,

@@ -26,7 +26,6 @@ const UNIX_TIME_MIN: i64 = 1_000_000_000;
 
 /// A revision or a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Moment {
     /// At least 1.
     Revision(i64),

@@ -33,7 +33,6 @@ pub struct Database {
 
 /// What `etcdutl snapshot status` shows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Status {
     /// The CRC-32C of all bucket names, keys and values.
     pub hash: u32,
@@ -49,7 +48,6 @@ pub struct Status {
 
 /// etcd's state in a store of kvorum. It has no members yet.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Converted<S: Store> {
     /// The state.
     pub machine: StateMachine<S>,

@@ -31,7 +31,6 @@ pub type Progress<'a> = &'a mut dyn FnMut(u64, u64) -> bool;
 
 /// Why etcd's files cannot be read or written. Messages have one line, and do not name the file.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// A read or write failed.
     #[error(transparent)]

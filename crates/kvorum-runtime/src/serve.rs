@@ -29,7 +29,6 @@ const AUDIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What a running member tells its caller, on the caller's thread. By default, nothing.
 #[derive(Default)]
-#[non_exhaustive]
 pub struct Observer<'a> {
     listening: Option<Box<dyn FnOnce() + 'a>>,
     ready: Option<Ready<'a>>,

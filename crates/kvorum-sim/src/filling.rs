@@ -40,7 +40,6 @@ const DELETED_FOLDERS: u32 = FOLDERS / 8 * 7;
 
 /// A planted bug in the handling of a full disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum SpaceBug {
     /// The applier stops when the store refuses a batch.
     FullStoreIsFatal,

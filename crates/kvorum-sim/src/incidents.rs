@@ -24,7 +24,6 @@ const STRIKE_AT: Micros = 6000 * MS;
 
 /// What happens, and the rule in `docs/raft.md` that it tests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Incident {
     /// The leader is killed, and is replaced within 250 ms (EL15).
     ///

@@ -7,7 +7,6 @@ use crate::world::{Plan, Report, Script, run_in_parallel, run_with};
 
 /// A kind of world.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Kind {
     /// Fifteen seconds of faults and few clients. The seed draws one to seven members, their limits, and lasting slowness.
     Wide,

@@ -20,7 +20,6 @@ const RATE_MIN: u64 = 80;
 
 /// How a member is sick.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Trial {
     /// Each write of its log takes 500 ms longer. It is a follower, or with an even seed the leader.
     ///

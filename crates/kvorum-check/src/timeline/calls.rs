@@ -9,7 +9,6 @@ use crate::{Event, Failure, Guard, KeyRange, Kv};
 
 /// A read of a range in key order.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Read {
     /// The keys.
     pub range: KeyRange,
@@ -38,7 +37,6 @@ impl Read {
 
 /// One operation of a call.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Step {
     /// Reads a range, with the changes of the call's earlier steps.
     Read(Read),
@@ -62,7 +60,6 @@ pub enum Step {
 
 /// The result of one step.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Found {
     /// The records that were read, replaced or deleted.
     pub kvs: Vec<Kv>,
@@ -89,7 +86,6 @@ struct Answer {
 
 /// A request in the form of a transaction. Without an answer, it may take effect once or never.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Call {
     /// How it was sent (only for messages).
     pub label: String,

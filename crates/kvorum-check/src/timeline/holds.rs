@@ -9,7 +9,6 @@ use crate::{Failure, KeyRange};
 
 /// A time in which a client was entitled to a lock or a leadership, with a lease that did not expire.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Hold {
     /// The keys of the lock or election.
     pub queue: KeyRange,

@@ -14,7 +14,6 @@ use crate::{Error, Progress, damaged};
 
 /// The result of reading all keys of a database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct KeyScan {
     /// The hash of the revisions that were asked for.
     pub hash: u64,

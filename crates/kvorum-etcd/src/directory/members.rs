@@ -25,7 +25,6 @@ const ADD_LEARNER: i32 = 3;
 /// A member of an etcd cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Member {
     /// Its name; empty if it has not published one.
     pub name: String,

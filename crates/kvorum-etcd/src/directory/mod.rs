@@ -33,7 +33,6 @@ const PIECE_BYTES: usize = 4 << 20;
 
 /// Term and index of a log entry. Positions order as Raft compares the ends of logs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub struct Position {
     /// The term.
     pub term: u64,
@@ -49,7 +48,6 @@ impl Position {
 
 /// The settings of etcd on which the effect of an entry depends.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct Replay {
     election_timeout_ms: u64,
     bcrypt_cost: u32,

@@ -22,7 +22,6 @@ const BODY_MAX: usize = 1024;
 /// What the demo has done to a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum State {
     /// The process runs and can reach its peers.
     Running,
@@ -39,7 +38,6 @@ pub enum State {
 /// A request to the demo. `member` is a name.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(tag = "action", rename_all = "kebab-case")]
-#[non_exhaustive]
 #[allow(missing_docs, reason = "the names say it")]
 pub enum Action {
     Kill { member: String },
@@ -54,7 +52,6 @@ pub enum Action {
 
 /// What a client saw when the demo last disturbed a member.
 #[derive(Clone, Debug, Serialize)]
-#[non_exhaustive]
 pub struct Pause {
     /// The name of the disturbed member.
     pub member: String,

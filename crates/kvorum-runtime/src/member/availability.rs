@@ -16,7 +16,6 @@ const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The state of a running member.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Availability {
     /// Whether the member has caught up with a majority since its start, so that the next member may be restarted. It
     /// stays true.

@@ -18,7 +18,6 @@ use crate::time::rfc_3339;
 
 /// One state of the store, and the part of it that a caller may see.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Inspection {
     /// The state.
     pub inspector: Inspector,

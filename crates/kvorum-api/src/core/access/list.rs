@@ -57,7 +57,6 @@ pub struct List {
 
 /// What the encoding of a whole answer must know before its records are read.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct ListSize {
     /// The sum of the sizes of the records, according to a [`Measure`].
     pub bytes: usize,
@@ -403,7 +402,6 @@ pub struct Parts {
 
 /// The records for one message of a stream.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Chunk {
     /// The revision for the header.
     pub revision: Revision,

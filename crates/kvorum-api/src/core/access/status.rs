@@ -21,7 +21,6 @@ use crate::errors::Cause;
 
 /// A caller that may see the state of members.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct Observer {
     /// Whether it may also learn the number and sizes of keys.
     pub is_admin: bool,

@@ -50,7 +50,6 @@ impl PublicOrigin {
 
 /// Who may act as the user in the certificate of `kvorum ui`. The certificate opens the connections in any case.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Lending {
     /// Everybody logs in with a password. That replaces the [secret](super::Ui::with_secret), while the cluster requires it.
     #[default]

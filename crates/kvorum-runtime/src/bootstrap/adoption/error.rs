@@ -4,7 +4,6 @@ use std::path::PathBuf;
 
 /// Why a swap cannot be undone, or a founder cannot be chosen. Messages have one line, and do not name the data directory.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum SwapError {
     /// The data directory does not exist.
     #[error("it does not exist; check --data-dir, and that its disk is mounted")]

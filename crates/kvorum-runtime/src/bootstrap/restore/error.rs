@@ -10,7 +10,6 @@ use crate::directory::identity::IdentityError;
 
 /// What the caller can do about an [`Error`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ErrorKind {
     /// The options, the moment, the key or the source do not suit. Correct them.
     Invalid,

@@ -74,7 +74,6 @@ pub struct SnapshotSummary {
 }
 
 /// What is restored.
-#[non_exhaustive]
 pub enum Source<'a> {
     /// A snapshot file, or the data directory of a stopped member.
     Path(&'a Path),
@@ -89,7 +88,6 @@ pub type Progress<'a> = &'a mut dyn FnMut(&'static str, u64, u64);
 
 /// How to restore.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RestoreOptions {
     /// Accept a snapshot of etcd whose SHA-256 is missing or wrong.
     pub skip_hash_check: bool,
@@ -107,7 +105,6 @@ pub struct RestoreOptions {
 
 /// The result of [`restore_from`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RestoreReport {
     /// The revision and key count of the restored store.
     pub restored: Restored,

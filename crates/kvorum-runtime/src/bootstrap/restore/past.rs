@@ -19,7 +19,6 @@ const PAGE_BYTES: usize = 4 << 20;
 
 /// The changes of one key after the moment, as far as the backup knows them.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct Fate {
     /// How many there were.
     pub changes: u32,

@@ -42,7 +42,6 @@ fn moment_of(view: &ReadView<LsmStore>) -> Result<Point, StoreError> {
 
 /// The moment at which a replay has stopped.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Reached {
     /// Its revision and time.
     pub point: Point,

@@ -20,7 +20,6 @@ const SECTOR_BYTES: u64 = 512;
 
 /// The format of a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum SnapshotFormat {
     /// kvorum's own.
     Kvorum,
@@ -30,7 +29,6 @@ pub enum SnapshotFormat {
 
 /// The result of [`inspect`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct SnapshotStatus {
     /// What both formats have.
     pub summary: SnapshotSummary,
@@ -40,7 +38,6 @@ pub struct SnapshotStatus {
 
 /// The result of [`save_directory`] and [`save_store`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct SavedDirectory {
     /// Length of the snapshot.
     pub bytes: u64,
