@@ -1,4 +1,4 @@
-//! Credentials: passwords and login tokens. [`crate::core::access`] decides what their holders may do.
+//! Credentials: passwords and login tokens. [`crate::member::access`] decides what their holders may do.
 
 pub mod jwt;
 pub mod passwords;

@@ -1,6 +1,6 @@
 //! What can be wrong with a running member. Health checks, findings, metrics and alerts all follow from one table, in `condition/table.rs`.
 //!
-//! A new condition needs a row there, and a place that detects it: a thread that calls [`Noted::set`], or an arm in `core/conditions.rs`.
+//! A new condition needs a row there, and a place that detects it: a thread that calls [`Noted::set`], or an arm in `member/conditions.rs`.
 //! Roles, such as learner and standby, and the limits of single requests are no conditions.
 
 mod finding;

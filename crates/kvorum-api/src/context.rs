@@ -30,7 +30,7 @@ pub(crate) fn header<'a>(headers: &'a HeaderMap, name: &'static str) -> Option<&
 #[derive(Clone, Debug)]
 pub struct CertificateUser(pub Arc<str>);
 
-/// The metadata of a request, and all that [`Core`](crate::core::Core) does differently for its transport.
+/// The metadata of a request, and all that [`MemberApi`](crate::member::MemberApi) does differently for its transport.
 #[derive(Clone)]
 pub struct Context {
     /// The deadline of the request.

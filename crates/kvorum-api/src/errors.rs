@@ -3,8 +3,8 @@
 use std::fmt;
 
 use kvorum_model::Error;
-use kvorum_node::{ReadFailure, WriteFailure};
 use kvorum_proto::{Outcome, status_of};
+use kvorum_replica::{ReadFailure, WriteFailure};
 use tonic::{Code, Status};
 
 use crate::space::advice::Refusal;

@@ -1,7 +1,7 @@
 //! How a gRPC request reaches its service, and how the response leaves.
 
-mod aside;
 mod go_retry;
+mod leaderless;
 pub mod patience;
 pub mod received;
 pub mod resuming;

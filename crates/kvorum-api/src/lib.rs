@@ -14,11 +14,11 @@ pub mod auth;
 mod blocking;
 pub mod condition;
 pub mod context;
-pub mod core;
 pub mod errors;
 pub mod fair;
 pub mod grpc;
 pub mod limits;
+pub mod member;
 pub mod memory;
 pub mod methods;
 pub mod metrics;
@@ -53,7 +53,7 @@ mod tests {
         "answering",
         "audit",
         "context",
-        "core",
+        "member",
         "admin",
         "grpc",
         "metrics_page",

@@ -2,7 +2,7 @@
 //!
 //! - [`is_within_share`] decides whom a limit hits.
 //! - [`ledger`] records who holds streams, watchers and tokens, and [`growth`] finds the clients that leak them.
-//! - `core/limits.rs` turns the use of each resource into metrics and early warnings.
+//! - `member/limits.rs` turns the use of each resource into metrics and early warnings.
 
 pub(crate) mod growth;
 pub(crate) mod ledger;

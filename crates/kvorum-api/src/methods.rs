@@ -47,7 +47,7 @@ pub struct MethodInfo {
     pub(crate) is_etcd: bool,
     /// Whether a learner accepts the method. A range must also be serializable: see `Context::needs_voter`.
     pub(crate) on_learners: bool,
-    /// Whether a standby accepts the method. `Core::write` refuses a transaction that writes.
+    /// Whether a standby accepts the method. `MemberApi::write` refuses a transaction that writes.
     pub(crate) on_standby: bool,
     /// Whether a member accepts the method after it has lost its files.
     pub(crate) without_files: bool,
@@ -70,7 +70,7 @@ pub enum Shape {
     Bidirectional,
 }
 
-/// The least that a caller needs. The functions in [`crate::core::access`] enforce it, because the check depends on the
+/// The least that a caller needs. The functions in [`crate::member::access`] enforce it, because the check depends on the
 /// content of the request and has a fixed place among etcd's other errors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Permission {

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use kvorum_model::{Alarm, MemberRecord};
 use kvorum_mvcc::site::SiteId;
-use kvorum_node::NodeStatus;
 use kvorum_proto::etcdserverpb::AlarmType;
 use kvorum_raft::Role;
+use kvorum_replica::ReplicaStatus;
 
 /// So many URLs of a site are named in a message.
 const URLS_SHOWN: usize = 3;
@@ -46,7 +46,7 @@ pub fn alarm_name(alarm: Alarm) -> &'static str {
 }
 
 /// This member's Raft role as text: `follower`, `candidate` or `leader`.
-pub fn state_name(status: &NodeStatus) -> &'static str {
+pub fn state_name(status: &ReplicaStatus) -> &'static str {
     match status.role {
         Role::Follower => "follower",
         Role::PreCandidate | Role::Candidate => "candidate",
@@ -56,7 +56,7 @@ pub fn state_name(status: &NodeStatus) -> &'static str {
 
 /// A member's name from the replicated member list. Falls back to the name in `initial_members`, then to the ID in
 /// hexadecimal.
-pub fn member_name(status: &NodeStatus, initial_members: &BTreeMap<u64, String>, id: u64) -> String {
+pub fn member_name(status: &ReplicaStatus, initial_members: &BTreeMap<u64, String>, id: u64) -> String {
     name_of(status.cluster.members.get(&id), initial_members.get(&id), id)
 }
 
@@ -67,7 +67,7 @@ fn name_of(record: Option<&MemberRecord>, initial_member: Option<&String>, id: u
 }
 
 /// A member's name and ID, for log and error messages: `a (00000000000000a1)`.
-pub fn member_label(status: &NodeStatus, initial_members: &BTreeMap<u64, String>, id: u64) -> String {
+pub fn member_label(status: &ReplicaStatus, initial_members: &BTreeMap<u64, String>, id: u64) -> String {
     match member_name(status, initial_members, id) {
         name if name == format!("{id:016x}") => name,
         name => format!("{name} ({id:016x})"),
@@ -75,7 +75,7 @@ pub fn member_label(status: &NodeStatus, initial_members: &BTreeMap<u64, String>
 }
 
 /// The leader's name; empty if no leader is known.
-pub fn leader_name(status: &NodeStatus, initial_members: &BTreeMap<u64, String>) -> String {
+pub fn leader_name(status: &ReplicaStatus, initial_members: &BTreeMap<u64, String>) -> String {
     if status.leader == 0 {
         String::new()
     } else {
@@ -84,7 +84,7 @@ pub fn leader_name(status: &NodeStatus, initial_members: &BTreeMap<u64, String>)
 }
 
 /// The names of all members except this one, in the order of their IDs.
-pub fn other_names(status: &NodeStatus, initial_members: &BTreeMap<u64, String>) -> Vec<String> {
+pub fn other_names(status: &ReplicaStatus, initial_members: &BTreeMap<u64, String>) -> Vec<String> {
     let others = status
         .configuration
         .members()

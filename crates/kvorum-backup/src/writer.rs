@@ -11,7 +11,7 @@ mod bulletin;
 mod changes;
 mod dispute;
 mod heartbeats;
-mod lookout;
+mod monitor;
 mod pace;
 mod readback;
 mod shared;

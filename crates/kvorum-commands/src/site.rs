@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kvorum_api::core::site::site_name;
+use kvorum_api::member::site::site_name;
 use kvorum_cli::advice;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::moment::format_time;

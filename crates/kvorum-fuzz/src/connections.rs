@@ -4,12 +4,12 @@ use std::io::Write;
 use std::net::{Shutdown, TcpListener, TcpStream};
 
 use bytes::Bytes;
-use kvorum_node::{ForwardId, LeaseAnswer, LeaseAsk, PeerBody, PeerMessage, Refusal, TermBody};
 use kvorum_proto::kvorum::v1 as wire;
 use kvorum_raft::{
     AppendResult, ConfigEntry, Configuration, Entry, EntryKind, LogId, Message, MessageBody, ReadId,
     SnapshotMeta,
 };
+use kvorum_replica::{ForwardId, LeaseAnswer, LeaseAsk, PeerBody, PeerMessage, Refusal, TermBody};
 use prost::Message as _;
 
 use crate::authority::AuthorityFilter;
@@ -300,7 +300,7 @@ fn term_messages() -> [PeerBody; 6] {
         TermBody::Forward { id, commands },
         TermBody::Recall(id),
         TermBody::Recalled { up_to: id, last: 9 },
-        TermBody::Room(kvorum_node::DiskRoom::default()),
+        TermBody::Room(kvorum_replica::DiskRoom::default()),
         TermBody::Abandon(6),
     ];
     bodies.map(|body| PeerBody::InTerm { term: 3, body })

@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 
 use crc32c::{crc32c, crc32c_append};
-use kvorum_etcd::{Database, Directory, Export, Replay};
+use kvorum_etcd_files::{Database, Directory, Export, Replay};
 use kvorum_model::{KeyRange, RangeRequest};
 use kvorum_mvcc::{MemStore, Options, StateMachine, Wanted};
 use kvorum_proto::etcdserverpb::{self as pb, request_op};

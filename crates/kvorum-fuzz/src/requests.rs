@@ -19,8 +19,8 @@ use hyper::client::conn::http2::{SendRequest, handshake};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use kvorum_api::audit::Audit;
 use kvorum_api::auth::jwt::Jwt;
-use kvorum_node::{AdminError, WriteFailure};
 use kvorum_options::{AuditOptions, JwtOptions, SignMethod};
+use kvorum_replica::{AdminError, WriteFailure};
 use prost::Message;
 use prost_reflect::{DescriptorPool, DynamicMessage, Kind, MessageDescriptor, Value};
 use tokio::runtime::Runtime;
@@ -103,8 +103,8 @@ impl Member {
             jwt: Some(jwt.unwrap()),
             ..Setting::default()
         };
-        setting.surfaces.cors = vec!["http://page".to_owned()];
-        setting.surfaces.open_join = true;
+        setting.compat.cors = vec!["http://page".to_owned()];
+        setting.compat.open_join = true;
         let mut member = Member {
             connection: None,
             runtime: tokio::runtime::Builder::new_current_thread()

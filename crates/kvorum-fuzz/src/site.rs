@@ -2,7 +2,7 @@
 
 use kvorum_model::{Command, LogEntry, Origin, PutRequest, Setting};
 use kvorum_mvcc::follow::{Provenance, SiteStep, Step};
-use kvorum_mvcc::site::{Call, Card, Feed, Order, Page, Position, Progress, Reign, Seal, Wish};
+use kvorum_mvcc::site::{Call, Feed, Order, Page, Position, Progress, Reign, Seal, SiteInfo, Wish};
 use kvorum_mvcc::{Author, FEATURE_LEVEL, MemStore, Options, StateMachine, Store};
 use kvorum_proto::site_claim::{EXPECTATION, Expectation, SiteClaim};
 use tonic::Status;
@@ -83,11 +83,11 @@ fn cluster(uuid: u128) -> Machine {
     machine
 }
 
-fn caller() -> Card {
-    Card {
+fn caller() -> SiteInfo {
+    SiteInfo {
         id: 2,
         urls: vec!["http://b:2379".to_owned()],
-        ..Card::default()
+        ..SiteInfo::default()
     }
 }
 

@@ -1,10 +1,10 @@
 //! What a standby reads about its source, and its steps as the state machine reads and applies them.
 
-use kvorum_follow::fuzzing;
 use kvorum_model::{Command, Event, EventKind, KeyValue, LogEntry, Origin, Secret};
 use kvorum_mvcc::exchange::{Account, Accounts};
 use kvorum_mvcc::follow::{Following, Step};
 use kvorum_mvcc::{Founding, MemStore, Options, StateMachine, Store};
+use kvorum_standby::fuzzing;
 
 use crate::stored::apply;
 use crate::{Target, texts};

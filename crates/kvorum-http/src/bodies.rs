@@ -6,7 +6,7 @@ use http::Request;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::body::Incoming;
 use kvorum_api::context::Context;
-use kvorum_api::core::{Core, WIRE_OVERHEAD_BYTES};
+use kvorum_api::member::{MemberApi, WIRE_OVERHEAD_BYTES};
 use kvorum_api::memory::write_budget::{Arriving, discard_if_refused};
 use kvorum_proto::Outcome;
 use tokio::time::timeout_at;
@@ -81,17 +81,17 @@ pub(crate) fn percent_decoded(text: &str) -> Option<Vec<u8>> {
 
 /// Reads the whole body, within the request size limit and the deadline.
 pub(crate) async fn whole_body(
-    core: &Core,
+    api: &MemberApi,
     body: Incoming,
     context: &Context,
 ) -> Result<bytes::Bytes, Failed> {
-    let bytes_max = core.handle.limits().request_bytes_max + WIRE_OVERHEAD_BYTES;
-    body_within(core, bytes_max, body, context).await
+    let bytes_max = api.handle.limits().request_bytes_max + WIRE_OVERHEAD_BYTES;
+    body_within(api, bytes_max, body, context).await
 }
 
 /// Reads the whole body, at most `bytes_max` bytes, within the deadline.
 pub(crate) async fn body_within(
-    core: &Core,
+    api: &MemberApi,
     bytes_max: usize,
     body: Incoming,
     context: &Context,
@@ -101,7 +101,7 @@ pub(crate) async fn body_within(
     if http_body::Body::size_hint(&body).lower() > bytes_max as u64 {
         return Err(Failed::BodyTooLarge(bytes_max));
     }
-    let mut body = Limited::new(Arriving::new(body, &core.writes), bytes_max);
+    let mut body = Limited::new(Arriving::new(body, &api.writes), bytes_max);
     let deadline = context.deadline.into();
     let failure = match timeout_at(deadline, (&mut body).collect()).await {
         Ok(Ok(whole)) => return Ok(whole.to_bytes()),

@@ -9,10 +9,9 @@ mod rebinding;
 
 use http::Request;
 use hyper::body::Incoming;
-use kvorum_api::core::Core;
 use kvorum_api::grpc::routes::{Answering, HttpCall, Rest};
-use kvorum_port::Secured;
-use kvorum_port::plain;
+use kvorum_api::member::MemberApi;
+use kvorum_port::{Secured, plain};
 
 use crate::hosts::host_of;
 use crate::rest::is_for_keys;
@@ -20,13 +19,13 @@ use crate::rest::is_for_keys;
 /// Wraps a handler, and passes on only the requests that the member's options admit.
 pub struct Guard<R> {
     inner: R,
-    core: Core,
+    api: MemberApi,
 }
 
 impl<R> Guard<R> {
-    /// Guards `inner` by the options and the state of `core`.
-    pub fn new(inner: R, core: Core) -> Self {
-        Guard { inner, core }
+    /// Guards `inner` by the options and the state of `api`.
+    pub fn new(inner: R, api: MemberApi) -> Self {
+        Guard { inner, api }
     }
 
     /// The text of the response, if the request's host name is refused.
@@ -36,10 +35,10 @@ impl<R> Guard<R> {
             return None;
         }
         let host = without_port(host_of(request).unwrap_or_default());
-        if !is_listed(&self.core.options.etcd.hosts, host) {
+        if !is_listed(&self.api.options.etcd.hosts, host) {
             return Some(misdirected(host));
         }
-        rebinding::refuses(&self.core, request, host).then(|| rebinding::refusal(host))
+        rebinding::refuses(&self.api, request, host).then(|| rebinding::refusal(host))
     }
 }
 
@@ -48,7 +47,7 @@ impl<R: Rest> Rest for Guard<R> {
         if let Some(text) = self.host_refusal(&request) {
             return Box::pin(async { plain(421, text) });
         }
-        if !self.core.options.etcd.gateway && is_for_keys(request.uri().path()) {
+        if !self.api.options.etcd.gateway && is_for_keys(request.uri().path()) {
             return Box::pin(async { plain(404, "404 page not found\n") });
         }
         self.inner.call(request)

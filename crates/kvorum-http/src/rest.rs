@@ -15,9 +15,9 @@ use http::header::{ALLOW, CONTENT_ENCODING, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use kvorum_api::context::{CertificateUser, timeout_of};
-use kvorum_api::core::Core;
-use kvorum_api::core::access::reads::blocking;
 use kvorum_api::grpc::routes::{Answering, HttpCall, Rest, Services};
+use kvorum_api::member::MemberApi;
+use kvorum_api::member::access::reads::blocking;
 use kvorum_api::names::storage_version;
 use kvorum_api::replica::need::Need;
 use kvorum_port::{Secured, plain};
@@ -44,7 +44,7 @@ use crate::{certificate, console, login};
 pub struct RestApi(Arc<Inner>);
 
 struct Inner {
-    core: Core,
+    api: MemberApi,
     services: Services,
     gateway: Gateway,
 }
@@ -52,17 +52,17 @@ struct Inner {
 impl std::fmt::Debug for Inner {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Inner")
-            .field("core", &self.core)
+            .field("core", &self.api)
             .finish_non_exhaustive()
     }
 }
 
 impl RestApi {
     /// Creates the API. The JSON gateway and `/v1` call `services`.
-    pub fn of(core: Core, services: Services) -> Self {
-        let gateway = Gateway::of(core.clone(), services.clone());
+    pub fn of(api: MemberApi, services: Services) -> Self {
+        let gateway = Gateway::of(api.clone(), services.clone());
         RestApi(Arc::new(Inner {
-            core,
+            api,
             services,
             gateway,
         }))
@@ -75,7 +75,7 @@ impl Rest for RestApi {
         Box::pin(async move {
             let method = request.method().clone();
             let is_from_console = login::is_from_console(request.headers());
-            let response = inner.core.metrics.rest(&method, route(&inner, request)).await;
+            let response = inner.api.metrics.rest(&method, route(&inner, request)).await;
             match is_from_console {
                 true => login::without_challenge(response),
                 false => response,
@@ -102,9 +102,9 @@ const OWN_METHODS: &str = "/v3/kvorum/";
 pub(crate) const OPENAPI: &str = include_str!("rest/openapi.json");
 
 async fn route(inner: &Inner, mut request: Request<Incoming>) -> Response<Body> {
-    let core = &inner.core;
+    let api = &inner.api;
     let path = request.uri().path().to_owned();
-    if core.options.surfaces.health_as_etcd
+    if api.options.compat.health_as_etcd
         && request.method() == Method::OPTIONS
         && !cors::is_preflight(&request)
     {
@@ -115,7 +115,7 @@ async fn route(inner: &Inner, mut request: Request<Incoming>) -> Response<Body> 
         Found::Endpoint(endpoint, parameter) => (endpoint, Some(parameter)),
         Found::OtherMethods(endpoint) => (endpoint, None),
         Found::Nothing => {
-            let answer = page(core, &request, &path);
+            let answer = page(api, &request, &path);
             discard_body(request).await;
             return answer;
         }
@@ -126,20 +126,20 @@ async fn route(inner: &Inner, mut request: Request<Incoming>) -> Response<Body> 
         _ => error_response(failed),
     };
     let caller = {
-        let status = core.handle.status();
+        let status = api.handle.status();
         let members = status.cluster.members.values();
         let urls = members.flat_map(|record| record.client_urls.iter().map(String::as_str));
         cors::caller(
             request.headers(),
             host_of(&request),
             request.extensions().get::<Secured>().is_some(),
-            &core.options.surfaces.cors,
+            &api.options.compat.cors,
             urls,
         )
     };
     let is_route_of_etcd =
         endpoint.is_of_etcd() || (endpoint == Endpoint::Gateway && !path.starts_with(OWN_METHODS));
-    let is_open_as_in_etcd = core.options.etcd.allows_any_origin && is_route_of_etcd;
+    let is_open_as_in_etcd = api.options.etcd.allows_any_origin && is_route_of_etcd;
     let caller = match caller {
         Caller::Allowed(_) | Caller::Foreign if is_open_as_in_etcd => {
             Caller::Allowed(HeaderValue::from_static("*"))
@@ -177,12 +177,12 @@ async fn route(inner: &Inner, mut request: Request<Incoming>) -> Response<Body> 
         (Endpoint::Gateway, _) => inner.gateway.answer(&path, request).await,
         // Boxed, so that the future of other requests stays small.
         (Endpoint::V1(route), Some(name)) => {
-            Box::pin(v1::answer(core, &inner.services, route, name, request)).await
+            Box::pin(v1::answer(api, &inner.services, route, name, request)).await
         }
-        (_, Some(parameter)) => answer(core, endpoint, parameter, request).await,
+        (_, Some(parameter)) => answer(api, endpoint, parameter, request).await,
         (_, None) => {
             discard_body(request).await;
-            not_allowed(core, endpoint, &table::methods(&path))
+            not_allowed(api, endpoint, &table::methods(&path))
         }
     };
     if let Some(origin) = origin {
@@ -198,21 +198,19 @@ fn is_plain(headers: &HeaderMap) -> bool {
 }
 
 /// Handles a path outside the API: serves the console, or returns "not found".
-fn page(core: &Core, request: &Request<Incoming>, path: &str) -> Response<Body> {
+fn page(api: &MemberApi, request: &Request<Incoming>, path: &str) -> Response<Body> {
     if path.starts_with(v1::PREFIX) {
         let text = "there is no such route; GET /openapi.json lists them";
         return v1::refusal(Failure::new(Kind::NoSuchRoute, text), false);
     }
-    console::answer(&core.handle, request, path).unwrap_or_else(|| {
-        match core.options.surfaces.errors_as_text {
-            true => dist_kv::no_such_page(),
-            false => error_response(Status::not_found("Not Found").into()),
-        }
+    console::answer(&api.handle, request, path).unwrap_or_else(|| match api.options.compat.errors_as_text {
+        true => dist_kv::no_such_page(),
+        false => error_response(Status::not_found("Not Found").into()),
     })
 }
 
 async fn answer(
-    core: &Core,
+    api: &MemberApi,
     endpoint: Endpoint,
     parameter: &str,
     request: Request<Incoming>,
@@ -222,9 +220,9 @@ async fn answer(
         answer.unwrap_or_else(dist_kv::Failure::into_response)
     };
     let query = request.uri().query().unwrap_or("").to_owned();
-    let deadline = core.handle.deadline(timeout_of(request.headers()));
+    let deadline = api.handle.deadline(timeout_of(request.headers()));
     if endpoint.needs_state()
-        && let Err(refused) = core.handle.require(Need::STATE, deadline).await
+        && let Err(refused) = api.handle.require(Need::STATE, deadline).await
     {
         let refused = Status::from(refused);
         discard_body(request).await;
@@ -234,35 +232,35 @@ async fn answer(
         };
     }
     match endpoint {
-        Endpoint::KvGet => in_json(raft_kv::rest_get(core, &request, parameter).await),
-        Endpoint::KvSet => in_json(raft_kv::rest_set(core, request).await),
-        Endpoint::KvDelete => in_json(raft_kv::rest_delete(core, &request, parameter).await),
-        Endpoint::RaftInfo => in_json(raft_kv::rest_info(core, &request).await),
-        Endpoint::KeyCreate => in_text(dist_kv::create(core, request).await),
-        Endpoint::KeyGet => in_text(dist_kv::get(core, &request, parameter).await),
-        Endpoint::KeyDelete => in_text(dist_kv::delete(core, &request, parameter).await),
+        Endpoint::KvGet => in_json(raft_kv::rest_get(api, &request, parameter).await),
+        Endpoint::KvSet => in_json(raft_kv::rest_set(api, request).await),
+        Endpoint::KvDelete => in_json(raft_kv::rest_delete(api, &request, parameter).await),
+        Endpoint::RaftInfo => in_json(raft_kv::rest_info(api, &request).await),
+        Endpoint::KeyCreate => in_text(dist_kv::create(api, request).await),
+        Endpoint::KeyGet => in_text(dist_kv::get(api, &request, parameter).await),
+        Endpoint::KeyDelete => in_text(dist_kv::delete(api, &request, parameter).await),
         Endpoint::Hello => dist_kv::hello(),
-        Endpoint::RegisterFollower => in_text(dist_kv::register(core, request).await),
-        Endpoint::Batch => in_json(raft_kv_store::rest_batch(core, request).await),
-        Endpoint::Status => in_json(raft_kv_store::rest_status(core, &request).await),
-        Endpoint::Health => health(core, &query).await,
+        Endpoint::RegisterFollower => in_text(dist_kv::register(api, request).await),
+        Endpoint::Batch => in_json(raft_kv_store::rest_batch(api, request).await),
+        Endpoint::Status => in_json(raft_kv_store::rest_status(api, &request).await),
+        Endpoint::Health => health(api, &query).await,
         // `/livez/` and `/readyz/` return 404, because the name of a health check must follow the slash.
         Endpoint::Livez | Endpoint::Readyz if request.uri().path().ends_with('/') => dist_kv::no_such_page(),
-        Endpoint::Livez => Probe::Livez.answer(core, parameter, &query).await,
-        Endpoint::Readyz => Probe::Readyz.answer(core, parameter, &query).await,
-        Endpoint::Primary => primary(core).await,
-        Endpoint::Version => json_response(StatusCode::OK, &version(core)),
-        Endpoint::Metrics => metrics(core).await,
-        Endpoint::DebugVars => json_response(StatusCode::OK, &debug_vars(core)),
+        Endpoint::Livez => Probe::Livez.answer(api, parameter, &query).await,
+        Endpoint::Readyz => Probe::Readyz.answer(api, parameter, &query).await,
+        Endpoint::Primary => primary(api).await,
+        Endpoint::Version => json_response(StatusCode::OK, &version(api)),
+        Endpoint::Metrics => metrics(api).await,
+        Endpoint::DebugVars => json_response(StatusCode::OK, &debug_vars(api)),
         Endpoint::OpenApi => in_json_text(OPENAPI),
         Endpoint::Gateway | Endpoint::V1(_) => unreachable!("these handle their requests themselves"),
     }
 }
 
-fn version(core: &Core) -> serde_json::Value {
-    let storage = storage_version(&core.options.etcd.version);
+fn version(api: &MemberApi) -> serde_json::Value {
+    let storage = storage_version(&api.options.etcd.version);
     json!({
-        "etcdserver": &core.options.etcd.version,
+        "etcdserver": &api.options.etcd.version,
         "etcdcluster": storage,
         "storage": storage,
         "kvorum": env!("CARGO_PKG_VERSION"),
@@ -270,8 +268,8 @@ fn version(core: &Core) -> serde_json::Value {
 }
 
 /// The response of `/debug/vars`. Of etcd's variables, it contains only `cmdline` and `raft.status`.
-fn debug_vars(core: &Core) -> serde_json::Value {
-    let status = core.handle.status();
+fn debug_vars(api: &MemberApi) -> serde_json::Value {
+    let status = api.handle.status();
     let hex = |id: u64| format!("{id:x}");
     let state = match status.role {
         Role::Leader => "StateLeader",
@@ -294,8 +292,8 @@ fn debug_vars(core: &Core) -> serde_json::Value {
 }
 
 /// Renders the metrics on a blocking thread, because rendering reads files in `/proc`.
-async fn metrics(core: &Core) -> Response<Body> {
-    let shared = core.clone();
+async fn metrics(api: &MemberApi) -> Response<Body> {
+    let shared = api.clone();
     let render = move || {
         let mut memory = kvorum_api::metrics::Exposition::default();
         shared.reads.memory().render(&mut memory);
@@ -315,8 +313,8 @@ async fn metrics(core: &Core) -> Response<Body> {
     response
 }
 
-fn not_allowed(core: &Core, endpoint: Endpoint, allowed: &str) -> Response<Body> {
-    let in_text = core.options.surfaces.errors_as_text || endpoint.answers_in_text() || endpoint.is_of_etcd();
+fn not_allowed(api: &MemberApi, endpoint: Endpoint, allowed: &str) -> Response<Body> {
+    let in_text = api.options.compat.errors_as_text || endpoint.answers_in_text() || endpoint.is_of_etcd();
     let status = Status::unimplemented("Method Not Allowed");
     let mut response = match endpoint {
         Endpoint::V1(_) => {

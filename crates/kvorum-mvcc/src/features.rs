@@ -5,7 +5,7 @@
 //! never from its own version:
 //! - Each member publishes the newest level that it can run (`MemberRecord::feature_level`).
 //! - Once every member can run a newer level, an operator or a timer raises the cluster's level (`Setting::FeatureLevel`;
-//!   see `upgrade` in `kvorum-node`). Until then the cluster works at the old level, and members can go back.
+//!   see `upgrade` in `kvorum-replica`). Until then the cluster works at the old level, and members can go back.
 //! - The level never falls. A member that cannot run it stops at the entry that raises it, and refuses a store or a
 //!   snapshot of that level.
 //!

@@ -189,7 +189,7 @@ pub struct MemberOptions {
     /// defaults that `kvorum-settings` computes for options such as [`StorageOptions::cache_bytes`].
     pub memory_budget: usize,
     /// Options of the APIs of other key-value stores that kvorum replaces.
-    pub surfaces: CompatOptions,
+    pub compat: CompatOptions,
     /// Options of a member that replaces an etcd server.
     pub etcd: EtcdOptions,
     /// Options for logins.
@@ -224,7 +224,7 @@ impl Default for MemberOptions {
             limits: LimitOptions::default(),
             storage: StorageOptions::default(),
             memory_budget: MEMORY_BUDGET,
-            surfaces: CompatOptions::default(),
+            compat: CompatOptions::default(),
             etcd: EtcdOptions::default(),
             auth: AuthOptions::default(),
             auth_token: AuthToken::default(),
@@ -271,7 +271,7 @@ impl MemberOptions {
         require(costs.contains(&self.auth.bcrypt_cost), || {
             format!("bcrypt-cost must be a number from {BCRYPT_COST_MIN} to {BCRYPT_COST_MAX}")
         })?;
-        for origin in &self.surfaces.cors {
+        for origin in &self.compat.cors {
             let is_url = origin.contains("://") && origin.bytes().all(|b| b.is_ascii_graphic());
             let legal = is_url || origin == "*" || origin == LOOPBACK_ORIGINS;
             require(legal, || {

@@ -175,10 +175,7 @@ fn contradictions_are_named() {
         |o| o.storage.log_bytes_max = 2 * o.storage.memtable_bytes - 1,
         "twice memtable-bytes",
     );
-    check(
-        |o| o.surfaces.cors = vec!["localhost".into()],
-        "cors: `localhost`",
-    );
+    check(|o| o.compat.cors = vec!["localhost".into()], "cors: `localhost`");
 }
 
 #[test]

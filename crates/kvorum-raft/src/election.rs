@@ -9,7 +9,7 @@ use crate::leader::Leader;
 use crate::message::{Message, MessageBody};
 use crate::raft::{Raft, State};
 use crate::types::{HardState, LogId, MemberId, Term};
-use crate::writes::Promise;
+use crate::writes::AfterSync;
 
 /// One try to be elected.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -197,7 +197,7 @@ impl Raft {
     /// Sends once everything written so far is durable.
     pub(crate) fn send_when_durable(&mut self, to: MemberId, body: MessageBody) {
         let message = self.outbox.message(to, self.hard_state.term, body);
-        self.writes.hold(Promise::Send(message));
+        self.writes.hold(AfterSync::Send(message));
     }
 
     /// Whether `id` is in a configuration that this member has.
@@ -442,7 +442,7 @@ impl Raft {
             );
         }
         if campaign.granted.remove(&me) {
-            self.writes.hold(Promise::OwnVote {
+            self.writes.hold(AfterSync::OwnVote {
                 term: self.hard_state.term,
                 campaign: number,
             });

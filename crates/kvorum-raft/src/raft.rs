@@ -11,17 +11,17 @@ use bytes::Bytes;
 
 use crate::clock::Clock;
 use crate::election::Campaign;
+use crate::election_backoff::ElectionBackoff;
 use crate::interface::{Effect, Input, Options, RefuseReason, Role};
 use crate::invariants::Floor;
 use crate::leader::Leader;
 use crate::log::Log;
 use crate::message::{Message, MessageBody};
-use crate::patience::Patience;
 use crate::reads::ForwardedReads;
 use crate::snapshot::Installing;
 use crate::succession::Succession;
 use crate::types::{Configuration, EntryKind, HardState, Index, LogId, MemberId, Micros, Term, Token};
-use crate::writes::{Promise, Writes};
+use crate::writes::{AfterSync, Writes};
 
 /// Effects handed to the state machine and not yet answered; more wait inside and are handed out together.
 const APPLIES_MAX: usize = 4;
@@ -54,7 +54,7 @@ pub struct Raft {
     pub(crate) leader: MemberId,
     pub(crate) state: State,
     pub(crate) clock: Clock,
-    pub(crate) patience: Patience,
+    pub(crate) patience: ElectionBackoff,
     pub(crate) writes: Writes,
     /// Number of the last campaign (EL3).
     pub(crate) campaign: u64,
@@ -188,7 +188,7 @@ impl Raft {
             leader: 0,
             state: State::Follower,
             clock,
-            patience: Patience::default(),
+            patience: ElectionBackoff::default(),
             campaign,
             epoch: 0,
             fetches: 0,
@@ -339,9 +339,9 @@ impl Raft {
         loop {
             while let Some(promise) = self.writes.release() {
                 match promise {
-                    Promise::Send(message) => self.outbox.push(Effect::Send(message)),
-                    Promise::OwnVote { term, campaign } => self.on_own_vote(term, campaign),
-                    Promise::Install(last) => self.install(last),
+                    AfterSync::Send(message) => self.outbox.push(Effect::Send(message)),
+                    AfterSync::OwnVote { term, campaign } => self.on_own_vote(term, campaign),
+                    AfterSync::Install(last) => self.install(last),
                 }
             }
             self.drive_leader();

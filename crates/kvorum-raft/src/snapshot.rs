@@ -8,7 +8,7 @@ use crate::message::{AppendResult, MessageBody};
 use crate::progress::{Stream, Transfer};
 use crate::raft::Raft;
 use crate::types::{Index, LogId, MemberId, SnapshotMeta, Term};
-use crate::writes::Promise;
+use crate::writes::AfterSync;
 
 /// The snapshot that the shell makes this member's state.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -147,7 +147,7 @@ impl Raft {
                 });
                 // The term must be durable before the snapshot is: a crash after the install would leave a
                 // state of a later term than the log's, which looks corrupt (RS2).
-                self.writes.hold(Promise::Install(last));
+                self.writes.hold(AfterSync::Install(last));
             }
         }
     }

@@ -13,7 +13,7 @@ use crate::types::{Entry, HardState, Index, LogId, Micros, Seq, SnapshotMeta, Te
 
 /// What may happen only when the disk holds everything written so far.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Promise {
+pub(crate) enum AfterSync {
     /// A message that vouches for the disk.
     Send(Message),
     /// The own vote counts.
@@ -25,7 +25,7 @@ pub(crate) enum Promise {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Gated {
     seq: Seq,
-    promise: Promise,
+    promise: AfterSync,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -57,7 +57,7 @@ pub(crate) struct Writes {
     open: VecDeque<Open>,
     gated: VecDeque<Gated>,
     /// Promises of the current step: their number is known when the step's write is issued.
-    fresh: Vec<Promise>,
+    fresh: Vec<AfterSync>,
     pending: Pending,
 }
 
@@ -111,8 +111,8 @@ impl Writes {
         self.pending.truncate_from = Some(self.pending.truncate_from.map_or(from, |other| other.min(from)));
         self.pending.entries.retain(|entry| entry.index < from);
         self.lower(from - 1);
-        let vouches = |promise: &Promise| match promise {
-            Promise::Send(Message {
+        let vouches = |promise: &AfterSync| match promise {
+            AfterSync::Send(Message {
                 body: MessageBody::AppendReply { result, .. },
                 ..
             }) => {
@@ -153,7 +153,7 @@ impl Writes {
     }
 
     /// Holds a promise until everything written so far, this step's write included, is durable.
-    pub fn hold(&mut self, promise: Promise) {
+    pub fn hold(&mut self, promise: AfterSync) {
         self.fresh.push(promise);
     }
 
@@ -201,7 +201,7 @@ impl Writes {
     }
 
     /// The next promise that has become true.
-    pub fn release(&mut self) -> Option<Promise> {
+    pub fn release(&mut self) -> Option<AfterSync> {
         if self.gated.front()?.seq > self.done {
             return None;
         }
@@ -223,10 +223,10 @@ impl Writes {
 
     /// Promises of terms before `term` interest nobody any more.
     pub fn drop_before(&mut self, term: Term) {
-        let keeps = |promise: &Promise| match promise {
-            Promise::Send(message) => message.term >= term,
-            Promise::OwnVote { term: voted, .. } => *voted >= term,
-            Promise::Install(_) => true,
+        let keeps = |promise: &AfterSync| match promise {
+            AfterSync::Send(message) => message.term >= term,
+            AfterSync::OwnVote { term: voted, .. } => *voted >= term,
+            AfterSync::Install(_) => true,
         };
         self.gated.retain(|gated| keeps(&gated.promise));
         self.fresh.retain(keeps);
@@ -234,10 +234,10 @@ impl Writes {
 
     /// The campaign is over: its requests need not leave any more.
     pub fn drop_campaign(&mut self) {
-        let keeps = |promise: &Promise| match promise {
-            Promise::Send(message) => !matches!(message.body, MessageBody::Vote { .. }),
-            Promise::OwnVote { .. } => false,
-            Promise::Install(_) => true,
+        let keeps = |promise: &AfterSync| match promise {
+            AfterSync::Send(message) => !matches!(message.body, MessageBody::Vote { .. }),
+            AfterSync::OwnVote { .. } => false,
+            AfterSync::Install(_) => true,
         };
         self.gated.retain(|gated| keeps(&gated.promise));
         self.fresh.retain(keeps);
@@ -309,7 +309,7 @@ mod tests {
     #[test]
     fn a_promise_waits_for_everything_written_before_it() {
         let mut writes = Writes::new(0, 0, 0);
-        let vote = Promise::OwnVote { term: 1, campaign: 1 };
+        let vote = AfterSync::OwnVote { term: 1, campaign: 1 };
         writes.hard_state(HardState { term: 1, vote: 1 });
         writes.hold(vote.clone());
         writes.issue(0, 0, 0).unwrap();

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kvorum_api::activity::{BackupReport, now_ms};
 use kvorum_api::condition::{Condition, Present, backup_error, detail_about};
-use kvorum_api::core::conditions::Detect;
+use kvorum_api::member::conditions::Detect;
 use kvorum_api::metrics::Metrics;
 use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_backup::{
@@ -19,11 +19,11 @@ use kvorum_backup::{
 use kvorum_model::{Command, LogEntry};
 use kvorum_mvcc::follow::preview;
 use kvorum_mvcc::{LsmStore, ReadView, Reader, StoreError, TermMark};
-use kvorum_node::LogReader;
-use kvorum_node::discovery::Size;
 use kvorum_options::MemberOptions;
 use kvorum_proto::kvorum::v1::BackupStatus;
 use kvorum_raft::{Entry, EntryKind};
+use kvorum_replica::LogReader;
+use kvorum_replica::discovery::Size;
 use tokio::runtime::Handle;
 
 use crate::directory::log_disk::LogDisk;

@@ -5,17 +5,16 @@
 //! 2. **Empty is not data.** A directory that never received its state is no source, and a member does not serve beside a store
 //!    that it has overlooked. etcd refuses each directory that a member with its flags uses. A waiting member looks at its disk again.
 //! 3. **Compare before trust.** The members of etcd compare their keys before the fence, and members of kvorum compare their
-//!    histories at the first contact ([`kvorum_node::history`]).
+//!    histories at the first contact ([`kvorum_replica::history`]).
 //! 4. **Check everything before the point of no return.** Where etcd would start, kvorum starts. Each refusal comes before the fence.
 //! 5. **Numbers do not go back.** No swap or forcing lowers the term, and a restore from a backup goes on above an earlier one.
 //! 6. **Data that is taken over means what it meant in etcd.**
 //! 7. **A copy never harms its original.** People copy disks for staging and drills, with all IDs and addresses on them. A cluster
 //!    that is made from a copy must not stop or demote the running original, nor take over its backup unnoticed.
 //!
-//! A start gathers the [`evidence`], and [chooses](kvorum_node::start) the origin of its data without IO. It is [`waiting`] until there is one. Then it
+//! A start gathers the [`evidence`], and [chooses](kvorum_replica::start) the origin of its data without IO. It is [`waiting`] until there is one. Then it
 //! starts the member on the resulting directory, and keeps clients away until the member is [ready](readiness).
 
-pub(crate) mod adoption;
 mod context;
 pub(crate) mod discovery;
 mod evidence;
@@ -23,6 +22,7 @@ pub(crate) mod force;
 mod initial;
 mod join_failures;
 mod lobby;
+pub(crate) mod migration;
 mod names;
 pub(crate) mod peer_port;
 mod readiness;
@@ -43,7 +43,7 @@ use crate::directory::fence::fence;
 use crate::directory::others;
 use crate::ending::{End, ServeError, StartError};
 use crate::listeners::ClientListener;
-use crate::member::node_options::drawn;
+use crate::member::replica_options::drawn;
 use crate::member::{Member, PeerSetup};
 use crate::participant::Participant;
 
@@ -82,7 +82,7 @@ pub(crate) fn run(
     let peers = PeerSetup {
         calls: context.calls.clone(),
         sockets: context.take_peer_sockets(),
-        adoption: adoption::outcome(options),
+        adoption: migration::outcome(options),
         wanted: discovery
             .as_ref()
             .map(|discovery| discovery.wanted(&options.data_dir).into()),

@@ -45,8 +45,8 @@ pub(crate) mod yielded;
 use std::path::{Path, PathBuf};
 
 use kvorum_mvcc::{LsmStore, StoreError};
-use kvorum_node::recovery::founding_write;
 use kvorum_options::{Key, MemberOptions, Spelling};
+use kvorum_replica::recovery::founding_write;
 use kvorum_wal::disk::RealDisk;
 use kvorum_wal::{Recovered, Wal, WalError};
 
@@ -387,7 +387,7 @@ pub(crate) fn refuse_any_content(options: &MemberOptions) -> Result<(), StartErr
 fn refusal(options: &MemberOptions, why: Misplaced) -> StartError {
     let places = Places::of(options);
     let is_marker =
-        fence::is_only_fence(&places.default_etcd_wal()) && !kvorum_etcd::has_log(&places.etcd_wal());
+        fence::is_only_fence(&places.default_etcd_wal()) && !kvorum_etcd_files::has_log(&places.etcd_wal());
     match why {
         Misplaced::DataOfEtcd { .. } if is_marker => StartError::Directory {
             dir: places.data.clone(),

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use kvorum_node::{DiskRoom, Input};
+use kvorum_replica::{DiskRoom, Input};
 
 /// Passes an input to the replica.
 pub type InputSender = Arc<dyn Fn(Input) + Send + Sync>;
@@ -12,20 +12,20 @@ pub type InputSender = Arc<dyn Fn(Input) + Send + Sync>;
 #[allow(clippy::large_enum_variant)] // Nearly all notices are inputs; a box would cost each of them an allocation.
 pub(crate) enum Notice {
     Input(Input),
-    /// See [`kvorum_node::Node::note_space`].
+    /// See [`kvorum_replica::Replica::note_space`].
     Space {
         free_bytes: u64,
         store_bytes: u64,
     },
-    /// See [`kvorum_node::Node::note_room`].
+    /// See [`kvorum_replica::Replica::note_room`].
     Room(DiskRoom),
-    /// See [`kvorum_node::Node::note_full_peers`].
+    /// See [`kvorum_replica::Replica::note_full_peers`].
     FullPeers(Vec<u64>),
-    /// See [`kvorum_node::Node::note_writable`].
+    /// See [`kvorum_replica::Replica::note_writable`].
     Writable(bool),
     /// Another frame of the snapshot for this peer was sent.
     SnapshotProgress(u64),
-    /// See [`kvorum_node::Node::keep_log`].
+    /// See [`kvorum_replica::Replica::keep_log`].
     KeepLog(u64),
 }
 

@@ -28,7 +28,7 @@ mod serve;
 mod succession;
 mod threads;
 
-pub use bootstrap::adoption::{SwapError, Unswap, choose_founder};
+pub use bootstrap::migration::{SwapError, Unswap, choose_founder};
 pub use bootstrap::restore;
 pub use directory::contents::has_data;
 pub use directory::placement::find_data_dir;

@@ -3,7 +3,7 @@
 mod activity;
 pub(crate) mod availability;
 pub(crate) mod drain;
-pub(crate) mod node_options;
+pub(crate) mod replica_options;
 mod roster;
 pub(crate) mod shutdown;
 mod start;
@@ -16,22 +16,22 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use kvorum_api::auth::jwt::Jwt;
-use kvorum_api::core::Core;
-use kvorum_api::core::access::reads::Reads;
-use kvorum_api::core::report::Reporter;
 use kvorum_api::grpc::routes::{Routes, RoutesBuilder};
+use kvorum_api::member::MemberApi;
+use kvorum_api::member::access::reads::Reads;
+use kvorum_api::member::report::Reporter;
 use kvorum_api::memory::budget::Budget;
 use kvorum_api::memory::write_budget::WriteBudget;
 use kvorum_api::metrics::Metrics;
 use kvorum_api::replica::handle::{ReplicaHandle, ReplicaPort};
 use kvorum_api::replica::watching::WatchHandle;
-use kvorum_follow::Standby;
 use kvorum_mvcc::{LsmStore, Reader, StoreError};
-use kvorum_node::discovery::Wanted;
-use kvorum_node::{AdminError, AdminRequest, Input};
 use kvorum_options::MemberOptions;
 use kvorum_options::etcd::Serves;
 use kvorum_port::http::{HttpLimits, HttpServer, Phase};
+use kvorum_replica::discovery::Wanted;
+use kvorum_replica::{AdminError, AdminRequest, Input};
+use kvorum_standby::Standby;
 use tokio::sync::{oneshot, watch};
 use tonic::Status;
 
@@ -39,8 +39,7 @@ use self::shutdown::Ending;
 pub(crate) use self::start::{PeerSetup, Recovered};
 use crate::backup::RunningBackup;
 use crate::directory::identity::{Identity, initial_members_by_id};
-use crate::ending::End;
-use crate::ending::ServeError;
+use crate::ending::{End, ServeError};
 use crate::inbox::InputSender;
 use crate::listeners::ClientListener;
 use crate::peers::PeerNet;
@@ -53,7 +52,7 @@ use crate::threads::log::LogWork;
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Builds the routes of a client socket. [`Serves`] selects which services are added to the builder.
-pub type BuildRoutes<'a> = &'a dyn Fn(RoutesBuilder, &Core, Serves) -> Routes;
+pub type BuildRoutes<'a> = &'a dyn Fn(RoutesBuilder, &MemberApi, Serves) -> Routes;
 
 /// A running member. [`Self::open_client_port`] opens its client ports.
 pub(super) struct Member {
@@ -92,7 +91,7 @@ impl Member {
     }
 
     /// The state that all services share.
-    pub(super) fn core(&self, options: &MemberOptions, jwt: Option<Arc<Jwt>>) -> Core {
+    pub(super) fn api(&self, options: &MemberOptions, jwt: Option<Arc<Jwt>>) -> MemberApi {
         let audit = self.reporter.conditions.audit.clone();
         self.metrics.source({
             let audit = audit.clone();
@@ -100,7 +99,7 @@ impl Member {
         });
         activity::show_conditions(&self.metrics, &self.reporter);
         let apply_work = self.apply_work.clone();
-        Core {
+        MemberApi {
             options: Arc::new(options.clone()),
             handle: self.handle.clone(),
             reads: Reads::new(self.handle.clone(), Budget::new(options.limits.range_bytes_max)),
@@ -124,15 +123,15 @@ impl Member {
 
     pub(super) fn open_client_port(
         &self,
-        core: &Core,
+        api: &MemberApi,
         listeners: Vec<ClientListener>,
         workers: usize,
         make_routes: BuildRoutes<'_>,
     ) -> Result<HttpServer, ServeError> {
-        let options = &core.options;
+        let options = &api.options;
         let with_peers = peer_service::routes(&self.peer_service);
-        let shared = make_routes(with_peers, core, Serves::All);
-        let tables = Serves::ALL.map(|serves| make_routes(RoutesBuilder::default(), core, serves));
+        let shared = make_routes(with_peers, api, Serves::All);
+        let tables = Serves::ALL.map(|serves| make_routes(RoutesBuilder::default(), api, serves));
         let listeners = listeners.into_iter().map(|listener| {
             let routes = match listener.is_shared {
                 true => &shared,
@@ -147,12 +146,12 @@ impl Member {
             streams_max: options.etcd.streams_max,
             ping_interval: options.etcd.ping_interval,
             ping_timeout: options.etcd.ping_timeout,
-            names_clients: core.audit.is_on(),
+            names_clients: api.audit.is_on(),
             ..HttpLimits::default()
         };
         let pending = self.port.pending().clone();
         let handle = self.handle.clone();
-        let monitored = core.clone();
+        let monitored = api.clone();
         let background = move |worker| {
             let pending = pending.clone();
             let repair = (worker == 0).then(|| crate::threads::permissions::revoke_keyless(handle.clone()));
@@ -161,9 +160,9 @@ impl Member {
                 if let Some(repair) = repair {
                     tokio::spawn(repair);
                 }
-                if let Some(core) = monitored {
-                    tokio::spawn(core.clone().monitor_limits());
-                    tokio::spawn(core.monitor_space());
+                if let Some(api) = monitored {
+                    tokio::spawn(api.clone().monitor_limits());
+                    tokio::spawn(api.monitor_space());
                 }
                 pending.dispatch(worker).await
             }

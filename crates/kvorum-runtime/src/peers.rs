@@ -39,8 +39,6 @@ use std::time::Duration;
 use kvorum_api::metrics::{Metrics, PeerMetrics};
 use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_mvcc::ClusterState;
-use kvorum_node::peers::{Dialer, Hello, Links, REMOVED_PEER_GRACE, Rejection, are_same_addresses};
-use kvorum_node::{Input, Lane, PeerBody, PeerMessage};
 use kvorum_proto::Outcome;
 use kvorum_proto::kvorum::v1::peer_client::PeerClient;
 use kvorum_proto::kvorum::v1::{
@@ -48,6 +46,8 @@ use kvorum_proto::kvorum::v1::{
     PeerWriteResponse, SnapshotChunk,
 };
 use kvorum_raft::MessageBody;
+use kvorum_replica::peers::{Dialer, Hello, Links, REMOVED_PEER_GRACE, Rejection, are_same_addresses};
+use kvorum_replica::{Input, Lane, PeerBody, PeerMessage};
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::task::JoinHandle;

@@ -139,16 +139,16 @@ fn run(
         Err(ServeError::Start(StartError::Stopped)) => return Ok(()),
         started => started?,
     };
-    let core = member.core(&options, jwt);
-    let server = member.open_client_port(&core, clients, workers, make_routes)?;
+    let api = member.api(&options, jwt);
+    let server = member.open_client_port(&api, clients, workers, make_routes)?;
     runtime.spawn(
-        core.handle
+        api.handle
             .clone()
-            .monitor_role(server.dismissal(), core.phase.clone()),
+            .monitor_role(server.dismissal(), api.phase.clone()),
     );
-    runtime.spawn(settings_log::run(core.clone()));
+    runtime.spawn(settings_log::run(api.clone()));
     if let Some(policy) = options.etcd.compaction {
-        runtime.spawn(compactor::run(core, policy));
+        runtime.spawn(compactor::run(api, policy));
     }
     tracing::info!(
         name = options.name,

@@ -11,12 +11,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use kvorum_api::core::Core;
-use kvorum_api::core::access::reads::Reads;
-use kvorum_api::core::conditions::Conditions;
-use kvorum_api::core::peers::PeerCalls;
-use kvorum_api::core::report::Reporter;
 use kvorum_api::grpc::routes::RoutesBuilder;
+use kvorum_api::member::MemberApi;
+use kvorum_api::member::access::reads::Reads;
+use kvorum_api::member::conditions::Conditions;
+use kvorum_api::member::peers::PeerCalls;
+use kvorum_api::member::report::Reporter;
 use kvorum_api::memory::budget::Budget;
 use kvorum_api::memory::write_budget::WriteBudget;
 use kvorum_api::metrics::Metrics;
@@ -26,17 +26,17 @@ use kvorum_api::replica::watching::watch_hub;
 use kvorum_model::{LogEntry, PutResponse, Reply};
 use kvorum_mvcc::watch::HubOptions;
 use kvorum_mvcc::{Applied, ClusterState, MemStore, StateMachine};
-use kvorum_node::NodeStatus;
-use kvorum_options::Address;
-use kvorum_options::MemberOptions;
 use kvorum_options::etcd::Serves;
+use kvorum_options::{Address, MemberOptions};
 use kvorum_port::http::{HttpLimits, HttpServer, Phase, listen};
-use kvorum_proto::etcdserverpb::{PutRequest, RangeRequest, kv_client::KvClient};
+use kvorum_proto::etcdserverpb::kv_client::KvClient;
+use kvorum_proto::etcdserverpb::{PutRequest, RangeRequest};
 use kvorum_proto::kvorum::v1::{
     JoinRequest, JoinResponse, PeerChangeRequest, PeerChangeResponse, PeerReportRequest, PeerReportResponse,
     PeerWriteRequest, PeerWriteResponse,
 };
 use kvorum_raft::{Configuration, LogId, Role};
+use kvorum_replica::ReplicaStatus;
 use kvorum_server::offers::routes_of;
 use tonic::Status;
 
@@ -159,7 +159,7 @@ fn serve(workers: usize) -> HttpServer {
         is_exposed: false,
         compacts: None,
     };
-    let core = Core {
+    let api = MemberApi {
         options: Arc::new(options),
         handle: handle.clone(),
         reads: Reads::new(handle.clone(), Budget::new(512 << 20)),
@@ -190,7 +190,7 @@ fn serve(workers: usize) -> HttpServer {
         let pending = pending.clone();
         async move { pending.dispatch(worker).await }
     };
-    let listeners = vec![(listener, routes_of(RoutesBuilder::default(), &core, Serves::All))];
+    let listeners = vec![(listener, routes_of(RoutesBuilder::default(), &api, Serves::All))];
     HttpServer::start(listeners, HttpLimits::default(), workers, phase, background).unwrap()
 }
 
@@ -247,8 +247,8 @@ fn answer_at_once(mailbox: &Mailbox<()>, port: &ReplicaPort) {
     }
 }
 
-fn status() -> NodeStatus {
-    NodeStatus {
+fn status() -> ReplicaStatus {
+    ReplicaStatus {
         id: 1,
         term: 1,
         leader: 1,
@@ -272,7 +272,7 @@ fn status() -> NodeStatus {
         leader_changes: 1,
         divergence: None,
         is_published: true,
-        readiness: kvorum_node::Readiness::Ready,
+        readiness: kvorum_replica::Readiness::Ready,
         is_stranded: false,
         time_ms: 0,
         cluster: Arc::new(ClusterState::default()),

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use futures_util::{Stream, stream};
-use kvorum_api::core::access::reads::{Reads, state_status};
+use kvorum_api::member::access::reads::{Reads, state_status};
 use kvorum_mvcc::{ReadError, Values};
 use kvorum_proto::etcdserverpb::response_op::Response;
 use kvorum_proto::etcdserverpb::{DeleteRangeResponse, TxnResponse};

@@ -10,21 +10,20 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use kvorum_model::{Access, AuthCommand, Command, Error, KeyRange, Permission, Reply, Secret};
-use kvorum_mvcc::AuthState;
-use kvorum_proto::authpb::{self, permission::Type};
-use kvorum_proto::etcdserverpb as pb;
-use kvorum_proto::{Outcome, refused, status_of};
-use tonic::{Request, Response, Status};
-
 use kvorum_api::audit::Subject;
 use kvorum_api::auth::jwt::Jwt;
 use kvorum_api::context::{Context, accepts_status_token};
-use kvorum_api::core::Core;
-use kvorum_api::core::access::reads::blocking;
 use kvorum_api::errors::unexpected_reply;
 use kvorum_api::grpc::resuming::retried;
+use kvorum_api::member::MemberApi;
+use kvorum_api::member::access::reads::blocking;
 use kvorum_api::rpc;
+use kvorum_model::{Access, AuthCommand, Command, Error, KeyRange, Permission, Reply, Secret};
+use kvorum_mvcc::AuthState;
+use kvorum_proto::authpb::permission::Type;
+use kvorum_proto::authpb::{self};
+use kvorum_proto::{Outcome, etcdserverpb as pb, refused, status_of};
+use tonic::{Request, Response, Status};
 
 /// Number of random letters at the beginning of a token, as in etcd. They have about 91 bits of randomness.
 const TOKEN_LETTERS: usize = 16;
@@ -65,12 +64,12 @@ fn described(command: &AuthCommand) -> String {
 
 /// The gRPC service `etcdserverpb.Auth`.
 #[derive(Clone, Debug)]
-pub struct AuthService(Core);
+pub struct AuthService(MemberApi);
 
 impl AuthService {
     /// Creates the service.
-    pub(crate) fn of(core: Core) -> Self {
-        AuthService(core)
+    pub(crate) fn of(api: MemberApi) -> Self {
+        AuthService(api)
     }
 
     /// Writes an auth command to the Raft log and waits for its result. Returns the header for the response.

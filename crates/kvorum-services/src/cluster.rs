@@ -7,21 +7,19 @@
 
 use std::time::Duration;
 
-use kvorum_model::MemberRecord;
-use kvorum_mvcc::ClusterState;
-use kvorum_node::AdminRequest;
-use kvorum_proto::Outcome;
-use kvorum_proto::etcdserverpb as pb;
-use kvorum_raft::Configuration;
-use tonic::{Request, Response, Status};
-
 use kvorum_api::admin::operations;
 use kvorum_api::audit::Subject;
 use kvorum_api::context::Context;
-use kvorum_api::core::Core;
 use kvorum_api::errors::unexpected_reply;
+use kvorum_api::member::MemberApi;
 use kvorum_api::rpc;
+use kvorum_model::MemberRecord;
+use kvorum_mvcc::ClusterState;
 use kvorum_options::Address;
+use kvorum_proto::{Outcome, etcdserverpb as pb};
+use kvorum_raft::Configuration;
+use kvorum_replica::AdminRequest;
+use tonic::{Request, Response, Status};
 
 /// Interval at which this member checks whether it has applied a membership change.
 const PUBLISH_POLL: Duration = Duration::from_millis(5);
@@ -36,12 +34,12 @@ pub(crate) fn has_published(cluster: &ClusterState, id: u64) -> bool {
 
 /// The gRPC service `etcdserverpb.Cluster`.
 #[derive(Clone, Debug)]
-pub struct ClusterService(Core);
+pub struct ClusterService(MemberApi);
 
 impl ClusterService {
     /// Creates the service.
-    pub(crate) fn of(core: Core) -> Self {
-        ClusterService(core)
+    pub(crate) fn of(api: MemberApi) -> Self {
+        ClusterService(api)
     }
 
     fn members(&self) -> Vec<pb::Member> {

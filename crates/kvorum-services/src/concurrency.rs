@@ -28,12 +28,17 @@ mod front;
 use std::time::Duration;
 
 use bytes::Bytes;
+use kvorum_api::context::{Context, requires_leader};
+use kvorum_api::grpc::patience::Patience;
+use kvorum_api::grpc::streamed::leaderless;
+use kvorum_api::member::MemberApi;
+use kvorum_api::member::access::admission::Admission;
+use kvorum_api::replica::watching::{StreamAnswers, StreamRequests};
 use kvorum_model::KeyRange;
 use kvorum_mvcc::watch::{WatchOutput, WatchRequest};
-use kvorum_proto::etcdserverpb as pb;
 use kvorum_proto::mvccpb::KeyValue;
 use kvorum_proto::site_claim::JUST_SWITCHED;
-use kvorum_proto::{EtcdError, OUTCOME, Outcome, REASON, status_of};
+use kvorum_proto::{EtcdError, OUTCOME, Outcome, REASON, etcdserverpb as pb, status_of};
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::range_request::{SortOrder, SortTarget};
 use tonic::metadata::MetadataMap;
@@ -41,12 +46,6 @@ use tonic::{Code, Extensions, Request, Status};
 
 use self::front::{Front, Fronts, LISTED_MAX, Place};
 use crate::{EtcdKv, EtcdLease};
-use kvorum_api::context::{Context, requires_leader};
-use kvorum_api::core::Core;
-use kvorum_api::core::access::admission::Admission;
-use kvorum_api::grpc::patience::Patience;
-use kvorum_api::grpc::streamed::leaderless;
-use kvorum_api::replica::watching::{StreamAnswers, StreamRequests};
 
 /// TTL of the lease that is created if a request has no lease, in seconds.
 const LEASE_TTL_S: i64 = 60;
@@ -237,19 +236,19 @@ fn revision_of(header: Option<&pb::ResponseHeader>) -> i64 {
 /// Performs the KV, lease and watch calls that implement locks and elections. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct Queues {
-    pub(crate) core: Core,
+    pub(crate) api: MemberApi,
     kv: EtcdKv,
     lease: EtcdLease,
     fronts: Fronts,
 }
 
 impl Queues {
-    pub(crate) fn new(core: Core) -> Self {
+    pub(crate) fn new(api: MemberApi) -> Self {
         Queues {
-            kv: EtcdKv::of(core.clone()),
-            lease: EtcdLease::of(core.clone()),
+            kv: EtcdKv::of(api.clone()),
+            lease: EtcdLease::of(api.clone()),
             fronts: Fronts::default(),
-            core,
+            api,
         }
     }
 
@@ -268,8 +267,8 @@ impl Queues {
 
     /// Authenticates a request that will read and watch the keys below a prefix.
     pub(crate) async fn admit(&self, caller: &Caller, prefix: &Bytes) -> Result<Admission, Status> {
-        let context = Context::of(&caller.request(()), &self.core.handle)?;
-        self.core.admit(&context, below(prefix)).await
+        let context = Context::of(&caller.request(()), &self.api.handle)?;
+        self.api.admit(&context, below(prefix)).await
     }
 
     /// Runs one step of a request. Any change of users or roles refuses the steps that are in progress, so it is repeated then.
@@ -280,7 +279,7 @@ impl Queues {
         let mut attempts = 0;
         loop {
             attempts += 1;
-            let context = admission.next_step(&self.core)?;
+            let context = admission.next_step(&self.api)?;
             match attempt(context).await {
                 Err(status)
                     if attempts < STEP_ATTEMPTS_MAX && EtcdError::OldAuthRevision.is_in(status.message()) => {
@@ -349,11 +348,11 @@ impl Queues {
             for _ in 0..JOINS_MAX {
                 let entry = QueueEntry::new(self, caller, &admission, &prefix, lease);
                 let mut entry =
-                    to_the_end(&self.core, entry.create(value.clone().unwrap_or_default())).await?;
+                    to_the_end(&self.api, entry.create(value.clone().unwrap_or_default())).await?;
                 // Adoption is a step of its own, so that a request that is canceled by now does not prevent the
                 // withdrawal of the request that created the key.
                 if entry.written.is_none() {
-                    entry = to_the_end(&self.core, entry.adopt(value.clone())).await?;
+                    entry = to_the_end(&self.api, entry.adopt(value.clone())).await?;
                 }
                 if entry.written.is_some() {
                     return Ok(entry);
@@ -394,12 +393,12 @@ impl Queues {
     ) -> Result<Watching, Status> {
         let watched = &range;
         let check = |context: Context| async move {
-            let passed = self.core.may_watch(&context, watched).await;
+            let passed = self.api.may_watch(&context, watched).await;
             passed.map_err(|error| status_of(&error))
         };
         let passed = self.step(admission, check).await.map_err(step_failed)?;
 
-        let (requests, answers) = self.core.watch.open();
+        let (requests, answers) = self.api.watch.open();
         let request = WatchRequest {
             range,
             start_revision,
@@ -436,9 +435,9 @@ impl Queues {
     ) -> Result<T, Status> {
         tokio::select! {
             biased;
-            result = caller.patience.wait_for(&self.core, wait) => result?,
-            refusal = self.core.handle.end_of_changes(caller.require_leader) => Err(refusal),
-            () = leaderless(&self.core), if caller.require_leader => {
+            result = caller.patience.wait_for(&self.api, wait) => result?,
+            refusal = self.api.handle.end_of_changes(caller.require_leader) => Err(refusal),
+            () = leaderless(&self.api), if caller.require_leader => {
                 Err(Status::unavailable("etcdserver: no leader"))
             }
         }
@@ -452,13 +451,13 @@ impl Queues {
     ) -> Result<T, Status> {
         let answer = tokio::select! {
             answer = wait => answer,
-            refusal = admission.revoked(&self.core) => return Err(step_failed(refusal)),
+            refusal = admission.revoked(&self.api) => return Err(step_failed(refusal)),
         };
         match answer {
             Err(status) if status.code() != Code::PermissionDenied => Err(status),
             // This member may have applied a change of the user during the last read barrier. Such a change also ends the
             // call's watch, whose error says less.
-            answer => admission.check(&self.core).and(answer).map_err(step_failed),
+            answer => admission.check(&self.api).and(answer).map_err(step_failed),
         }
     }
 }
@@ -466,10 +465,10 @@ impl Queues {
 /// Runs a write of a queue entry in a separate task. If the request is canceled, so is the write. If it is too late for
 /// that, the task still learns the write's revision and then drops the entry, which withdraws it.
 async fn to_the_end(
-    core: &Core,
+    api: &MemberApi,
     write: impl Future<Output = Result<QueueEntry, Status>> + Send + 'static,
 ) -> Result<QueueEntry, Status> {
-    match core.handle.pending().cancellations().detach(write).await {
+    match api.handle.pending().cancellations().detach(write).await {
         Ok(written) => written.map_err(step_failed),
         Err(_) => Err(Status::unavailable("etcdserver: server stopped")),
     }
@@ -720,9 +719,9 @@ impl QueueEntry {
         }
         // `try_current` fails only while the process exits. The key then remains until its lease expires.
         let runtime = tokio::runtime::Handle::try_current().ok()?;
-        let core = self.queues.core.clone();
+        let api = self.queues.api.clone();
         let written = revision_of(self.written.as_ref());
-        Some(runtime.spawn(core.withdraw(self.key.clone(), written, self.admission.audit().clone())))
+        Some(runtime.spawn(api.withdraw(self.key.clone(), written, self.admission.audit().clone())))
     }
 }
 

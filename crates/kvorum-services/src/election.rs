@@ -3,22 +3,21 @@
 //! Errors have etcd's texts and codes. Most have the code `Unknown`.
 
 use bytes::Bytes;
+use kvorum_api::grpc::streamed::Streamed;
+use kvorum_api::member::MemberApi;
+use kvorum_api::member::access::admission::Admission;
+use kvorum_api::rpc;
 use kvorum_model::KeyRange;
-use kvorum_proto::Outcome;
-use kvorum_proto::etcdserverpb as pb;
 use kvorum_proto::v3electionpb::{
     CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest,
     ProclaimResponse, ResignRequest, ResignResponse,
 };
+use kvorum_proto::{Outcome, etcdserverpb as pb};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use crate::concurrency::{Caller, Queues, below, end_of_queue, is_delete, prefix_of, step_failed};
-use kvorum_api::core::Core;
-use kvorum_api::core::access::admission::Admission;
-use kvorum_api::grpc::streamed::Streamed;
-use kvorum_api::rpc;
 
 /// Buffer size of one `Observe` stream, in responses.
 const PROCLAMATIONS_WAITING_MAX: usize = 16;
@@ -29,8 +28,8 @@ pub struct ElectionService(Queues);
 
 impl ElectionService {
     /// Creates the service.
-    pub(crate) fn of(core: Core) -> Self {
-        ElectionService(Queues::new(core))
+    pub(crate) fn of(api: MemberApi) -> Self {
+        ElectionService(Queues::new(api))
     }
 
     async fn handle_campaign(&self, request: Request<CampaignRequest>) -> Result<CampaignResponse, Status> {
@@ -131,23 +130,23 @@ async fn observe(
         let (header, kv) = match found.kvs.into_iter().next() {
             Some(kv) => (header, kv),
             None => match first_put(queues, admission, below(prefix), header.revision).await? {
-                Some(kv) => (queues.core.header(kv.mod_revision), kv),
+                Some(kv) => (queues.api.header(kv.mod_revision), kv),
                 None => continue,
             },
         };
         let (key, seen) = (kv.key.clone(), header.revision);
-        admission.check(&queues.core).map_err(step_failed)?;
+        admission.check(&queues.api).map_err(step_failed)?;
         if !send(header, kv).await {
             return Ok(());
         }
         let mut watching = queues.watch(admission, KeyRange::point(key), seen + 1).await?;
         'leader: while let Some((revision, events)) = watching.next().await? {
-            admission.check(&queues.core).map_err(step_failed)?;
+            admission.check(&queues.api).map_err(step_failed)?;
             for event in events {
                 if is_delete(&event) {
                     break 'leader;
                 }
-                if !send(queues.core.header(revision), event.kv.into()).await {
+                if !send(queues.api.header(revision), event.kv.into()).await {
                     return Ok(());
                 }
             }
@@ -179,7 +178,7 @@ impl ElectionService {
         request: Request<CampaignRequest>,
     ) -> Result<Response<CampaignResponse>, Status> {
         self.0
-            .core
+            .api
             .counted(rpc!("Election/Campaign"), self.handle_campaign(request))
             .await
     }
@@ -189,7 +188,7 @@ impl ElectionService {
         request: Request<ProclaimRequest>,
     ) -> Result<Response<ProclaimResponse>, Status> {
         self.0
-            .core
+            .api
             .counted(rpc!("Election/Proclaim"), self.handle_proclaim(request))
             .await
     }
@@ -199,7 +198,7 @@ impl ElectionService {
         request: Request<LeaderRequest>,
     ) -> Result<Response<LeaderResponse>, Status> {
         self.0
-            .core
+            .api
             .counted(rpc!("Election/Leader"), self.handle_leader(request))
             .await
     }
@@ -229,7 +228,7 @@ impl ElectionService {
         });
         let open = async { Ok(ReceiverStream::new(receiver)) };
         // `requires_leader` is `false`, because the task above already handles a missing Raft leader in `within`.
-        self.0.core.streamed(rpc!("Election/Observe"), false, open).await
+        self.0.api.streamed(rpc!("Election/Observe"), false, open).await
     }
 
     pub(crate) async fn resign(
@@ -237,7 +236,7 @@ impl ElectionService {
         request: Request<ResignRequest>,
     ) -> Result<Response<ResignResponse>, Status> {
         self.0
-            .core
+            .api
             .counted(rpc!("Election/Resign"), self.handle_resign(request))
             .await
     }

@@ -4,6 +4,17 @@ mod whole;
 
 use std::time::Duration;
 
+use kvorum_api::context::{Context, requires_leader};
+use kvorum_api::errors::unexpected_reply;
+use kvorum_api::grpc::patience::Patience;
+use kvorum_api::grpc::streamed::Streamed;
+use kvorum_api::grpc::unary::Encoded;
+use kvorum_api::member::MemberApi;
+use kvorum_api::member::access::answers::Answer;
+use kvorum_api::memory::budget::Held;
+use kvorum_api::methods::leader_need::is_serializable;
+use kvorum_api::metrics::Call;
+use kvorum_api::rpc;
 use kvorum_model::{self as model, Command, Reply};
 use kvorum_proto::convert::{delete_response, put_response, txn_response};
 use kvorum_proto::etcdserverpb::{self as pb};
@@ -14,17 +25,6 @@ use tonic::{Request, Response, Status};
 use crate::answer_encoding::Segments;
 use crate::range_encoding;
 use crate::range_stream::{self, RangeStream, is_streamable};
-use kvorum_api::context::{Context, requires_leader};
-use kvorum_api::core::Core;
-use kvorum_api::core::access::answers::Answer;
-use kvorum_api::errors::unexpected_reply;
-use kvorum_api::grpc::patience::Patience;
-use kvorum_api::grpc::streamed::Streamed;
-use kvorum_api::grpc::unary::Encoded;
-use kvorum_api::memory::budget::Held;
-use kvorum_api::methods::leader_need::is_serializable;
-use kvorum_api::metrics::Call;
-use kvorum_api::rpc;
 
 /// Interval at which a `physical` compaction checks whether the old revisions are removed from the store.
 const REMOVAL_POLL: Duration = Duration::from_millis(10);
@@ -50,12 +50,12 @@ fn parse_range(context: &mut Context, request: pb::RangeRequest) -> Result<model
 
 /// The gRPC service `etcdserverpb.KV`.
 #[derive(Clone, Debug)]
-pub struct EtcdKv(pub(crate) Core);
+pub struct EtcdKv(pub(crate) MemberApi);
 
 impl EtcdKv {
     /// Creates the service.
-    pub(crate) fn of(core: Core) -> Self {
-        EtcdKv(core)
+    pub(crate) fn of(api: MemberApi) -> Self {
+        EtcdKv(api)
     }
 
     /// Serves the method `Put`.
@@ -63,7 +63,7 @@ impl EtcdKv {
         &self,
         request: Request<pb::PutRequest>,
     ) -> Result<Response<pb::PutResponse>, Status> {
-        // `Core::counted` would double the size of this future, which is copied on every put.
+        // `MemberApi::counted` would double the size of this future, which is copied on every put.
         let call = self.0.metrics.begin_call(rpc!("KV/Put"));
         let put = async {
             let context = Context::of(&request, &self.0.handle)?;

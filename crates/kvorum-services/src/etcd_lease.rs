@@ -5,20 +5,19 @@ use std::hash::Hasher;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures_util::stream::{FuturesOrdered, StreamExt};
-use kvorum_model::{Command, Error, Reply};
-use kvorum_node::LeaseAsk;
-use kvorum_port::http::Phase;
-use kvorum_proto::etcdserverpb as pb;
-use rustc_hash::FxHasher;
-use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Request, Response, Status, Streaming};
-
 use kvorum_api::context::{Context, requires_leader};
-use kvorum_api::core::Core;
 use kvorum_api::errors::unexpected_reply;
 use kvorum_api::fair::for_this_connection;
 use kvorum_api::grpc::streamed::Streamed;
+use kvorum_api::member::MemberApi;
 use kvorum_api::rpc;
+use kvorum_model::{Command, Error, Reply};
+use kvorum_port::http::Phase;
+use kvorum_proto::etcdserverpb as pb;
+use kvorum_replica::LeaseAsk;
+use rustc_hash::FxHasher;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Response, Status, Streaming};
 
 /// Buffer size of one renewal stream, in responses.
 const ANSWERS_WAITING_MAX: usize = 64;
@@ -33,13 +32,13 @@ static CHOSEN: AtomicU64 = AtomicU64::new(0);
 /// The gRPC service `etcdserverpb.Lease`.
 #[derive(Clone, Debug)]
 pub struct EtcdLease {
-    core: Core,
+    api: MemberApi,
 }
 
 impl EtcdLease {
     /// Creates the service.
-    pub(crate) fn of(core: Core) -> Self {
-        EtcdLease { core }
+    pub(crate) fn of(api: MemberApi) -> Self {
+        EtcdLease { api }
     }
 
     /// Generates a positive lease ID that is probably unused. A client session rejects a retry that differs from the
@@ -52,7 +51,7 @@ impl EtcdLease {
                 hasher.write_u64(session.seq);
             }
             None => {
-                let identity = self.core.handle.identity();
+                let identity = self.api.handle.identity();
                 hasher.write_u64(identity.member_id);
                 hasher.write_u64(identity.boot);
                 hasher.write_u64(CHOSEN.fetch_add(1, Ordering::Relaxed));
@@ -65,7 +64,7 @@ impl EtcdLease {
         &self,
         request: Request<pb::LeaseGrantRequest>,
     ) -> Result<pb::LeaseGrantResponse, Status> {
-        let context = Context::of(&request, &self.core.handle)?;
+        let context = Context::of(&request, &self.api.handle)?;
         let pb::LeaseGrantRequest {
             ttl: ttl_s,
             id: asked,
@@ -78,7 +77,7 @@ impl EtcdLease {
         loop {
             tries -= 1;
             let id = if asked == 0 { self.choose(&context) } else { asked };
-            let answer = match self.core.write(&context, Command::LeaseGrant { id, ttl_s }).await {
+            let answer = match self.api.write(&context, Command::LeaseGrant { id, ttl_s }).await {
                 Err(error) if tries > 0 && error.refusal() == Some(&Error::LeaseExists) => continue,
                 written => written?,
             };
@@ -86,7 +85,7 @@ impl EtcdLease {
                 return Err(unexpected_reply());
             };
             return Ok(pb::LeaseGrantResponse {
-                header: Some(self.core.header_of(&answer)),
+                header: Some(self.api.header_of(&answer)),
                 id,
                 ttl,
                 error: String::new(),
@@ -98,27 +97,27 @@ impl EtcdLease {
         &self,
         request: Request<pb::LeaseRevokeRequest>,
     ) -> Result<pb::LeaseRevokeResponse, Status> {
-        let context = Context::of(&request, &self.core.handle)?;
+        let context = Context::of(&request, &self.api.handle)?;
         let id = request.into_inner().id;
-        let answer = self.core.revoke_lease(&context, id).await?;
-        let header = Some(self.core.header_of(&answer));
+        let answer = self.api.revoke_lease(&context, id).await?;
+        let header = Some(self.api.header_of(&answer));
         Ok(pb::LeaseRevokeResponse { header })
     }
 
     /// Renews a lease. As in etcd, the revision for the response header is read before the renewal. Otherwise, the
     /// response could report a live lease at a revision at which it was already revoked.
     async fn keep_alive(&self, context: &Context, id: i64) -> Result<pb::LeaseKeepAliveResponse, Status> {
-        let header = Some(self.core.header(self.core.handle.state().facts().revision));
-        self.core.may_renew(context, id).await?;
-        let deadline = self.core.handle.deadline(None);
+        let header = Some(self.api.header(self.api.handle.state().facts().revision));
+        self.api.may_renew(context, id).await?;
+        let deadline = self.api.handle.deadline(None);
         let answer = self
-            .core
+            .api
             .handle
             .ask_lease(LeaseAsk::KeepAlive, id, deadline)
             .await?;
         let ttl = answer.ttl_s;
         if ttl <= 0 {
-            self.core.confirm_lease_ended(id, deadline).await?;
+            self.api.confirm_lease_ended(id, deadline).await?;
         }
         Ok(pb::LeaseKeepAliveResponse { header, id, ttl })
     }
@@ -128,7 +127,7 @@ impl EtcdLease {
         context: &Context,
         id: i64,
     ) -> Result<pb::LeaseKeepAliveResponse, Status> {
-        self.core.metrics.note_received(rpc!("Lease/LeaseKeepAlive"));
+        self.api.metrics.note_received(rpc!("Lease/LeaseKeepAlive"));
         self.keep_alive(context, id).await
     }
 
@@ -136,16 +135,16 @@ impl EtcdLease {
         &self,
         request: Request<pb::LeaseTimeToLiveRequest>,
     ) -> Result<pb::LeaseTimeToLiveResponse, Status> {
-        let context = Context::of(&request, &self.core.handle)?;
+        let context = Context::of(&request, &self.api.handle)?;
         let pb::LeaseTimeToLiveRequest { id, keys: with_keys } = request.into_inner();
-        self.core.require_user(&context).await?;
+        self.api.require_user(&context).await?;
         let answer = self
-            .core
+            .api
             .handle
             .ask_lease(LeaseAsk::TimeToLive, id, context.deadline)
             .await?;
         if answer.ttl_s < 0 {
-            self.core.confirm_lease_ended(id, context.deadline).await?;
+            self.api.confirm_lease_ended(id, context.deadline).await?;
         }
         let mut response = pb::LeaseTimeToLiveResponse {
             header: None,
@@ -155,9 +154,9 @@ impl EtcdLease {
             keys: Vec::new(),
         };
         if with_keys && answer.ttl_s >= 0 {
-            self.core.barrier(&context).await?;
-            let seen = self.core.lease_keys(&context, id).await?;
-            response.header = Some(self.core.header(seen.revision));
+            self.api.barrier(&context).await?;
+            let seen = self.api.lease_keys(&context, id).await?;
+            response.header = Some(self.api.header(seen.revision));
             match seen.answer {
                 Some(keys) => response.keys = keys,
                 // The lease expired or was revoked after the leader reported its TTL. As in etcd, a TTL of -1 means "no
@@ -165,7 +164,7 @@ impl EtcdLease {
                 None => (response.ttl, response.granted_ttl) = (-1, 0),
             }
         } else {
-            response.header = Some(self.core.header(self.core.handle.state().facts().revision));
+            response.header = Some(self.api.header(self.api.handle.state().facts().revision));
         }
         Ok(response)
     }
@@ -176,8 +175,8 @@ impl EtcdLease {
         &self,
         request: Request<pb::LeaseLeasesRequest>,
     ) -> Result<pb::LeaseLeasesResponse, Status> {
-        let context = Context::of(&request, &self.core.handle)?;
-        let mut seen = self.core.leases(&context).await?;
+        let context = Context::of(&request, &self.api.handle)?;
+        let mut seen = self.api.leases(&context).await?;
         let ends = |lease: &kvorum_mvcc::LeaseRecord| {
             lease
                 .granted_ms
@@ -186,7 +185,7 @@ impl EtcdLease {
         seen.answer.sort_by_key(|lease| (ends(lease), lease.id));
         let leases = seen.answer.iter().map(|lease| pb::LeaseStatus { id: lease.id });
         Ok(pb::LeaseLeasesResponse {
-            header: Some(self.core.header(seen.revision)),
+            header: Some(self.api.header(seen.revision)),
             leases: leases.collect(),
         })
     }
@@ -202,7 +201,7 @@ async fn renew(
     mut client: Streaming<pb::LeaseKeepAliveRequest>,
     answers: tokio::sync::mpsc::Sender<Result<pb::LeaseKeepAliveResponse, Status>>,
 ) {
-    let mut phase = service.core.phase.clone();
+    let mut phase = service.api.phase.clone();
     let reason: Status = {
         let asked = async {
             let mut under_way = FuturesOrdered::new();
@@ -234,7 +233,7 @@ async fn renew(
                 None => return,
             },
             () = answers.closed() => return,
-            reason = service.core.handle.demoted() => reason,
+            reason = service.api.handle.demoted() => reason,
             _ = phase.wait_for(|phase| *phase >= Phase::Draining) => Status::unavailable("etcdserver: server stopped"),
         }
     };
@@ -250,7 +249,7 @@ impl EtcdLease {
         &self,
         request: Request<pb::LeaseGrantRequest>,
     ) -> Result<Response<pb::LeaseGrantResponse>, Status> {
-        self.core
+        self.api
             .counted(rpc!("Lease/LeaseGrant"), self.grant(request))
             .await
     }
@@ -259,7 +258,7 @@ impl EtcdLease {
         &self,
         request: Request<pb::LeaseRevokeRequest>,
     ) -> Result<Response<pb::LeaseRevokeResponse>, Status> {
-        self.core
+        self.api
             .counted(rpc!("Lease/LeaseRevoke"), self.revoke(request))
             .await
     }
@@ -270,13 +269,13 @@ impl EtcdLease {
     ) -> Result<Response<Streamed<KeepAlives>>, Status> {
         let requires_leader = requires_leader(request.metadata().as_ref());
         let open = async {
-            let context = Context::of(&request, &self.core.handle)?;
+            let context = Context::of(&request, &self.api.handle)?;
             let (answers, receiver) = tokio::sync::mpsc::channel(ANSWERS_WAITING_MAX);
             let renewals = renew(self.clone(), context, request.into_inner(), answers);
             tokio::spawn(for_this_connection(renewals));
             Ok(ReceiverStream::new(receiver))
         };
-        self.core
+        self.api
             .streamed(rpc!("Lease/LeaseKeepAlive"), requires_leader, open)
             .await
     }
@@ -285,7 +284,7 @@ impl EtcdLease {
         &self,
         request: Request<pb::LeaseTimeToLiveRequest>,
     ) -> Result<Response<pb::LeaseTimeToLiveResponse>, Status> {
-        self.core
+        self.api
             .counted(rpc!("Lease/LeaseTimeToLive"), self.time_to_live(request))
             .await
     }
@@ -294,7 +293,7 @@ impl EtcdLease {
         &self,
         request: Request<pb::LeaseLeasesRequest>,
     ) -> Result<Response<pb::LeaseLeasesResponse>, Status> {
-        self.core
+        self.api
             .counted(rpc!("Lease/LeaseLeases"), self.list(request))
             .await
     }

@@ -12,6 +12,17 @@ use std::pin::Pin;
 use std::task::{Context as TaskContext, Poll, ready};
 
 use futures_util::stream::BoxStream;
+use kvorum_api::admin::operations::MemberIds;
+use kvorum_api::context::{Context, requires_leader};
+use kvorum_api::errors::Cause;
+use kvorum_api::grpc::resuming::retried;
+use kvorum_api::grpc::streamed::Streamed;
+use kvorum_api::grpc::unary::Encoded;
+use kvorum_api::member::MemberApi;
+use kvorum_api::memory::budget::Held;
+use kvorum_api::metrics::WatchSend;
+use kvorum_api::replica::watching::{StreamAnswers, StreamRequests, cancel_reason};
+use kvorum_api::rpc;
 use kvorum_model::KeyRange;
 use kvorum_mvcc::watch::{WatchOutput, WatchRequest};
 use kvorum_port::http::Phase;
@@ -26,28 +37,17 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::etcd_kv::holding;
 use crate::{watch_encoding, watch_large};
-use kvorum_api::admin::operations::MemberIds;
-use kvorum_api::context::{Context, requires_leader};
-use kvorum_api::core::Core;
-use kvorum_api::errors::Cause;
-use kvorum_api::grpc::resuming::retried;
-use kvorum_api::grpc::streamed::Streamed;
-use kvorum_api::grpc::unary::Encoded;
-use kvorum_api::memory::budget::Held;
-use kvorum_api::metrics::WatchSend;
-use kvorum_api::replica::watching::{StreamAnswers, StreamRequests, cancel_reason};
-use kvorum_api::rpc;
 
 /// The gRPC service `etcdserverpb.Watch`.
 #[derive(Clone, Debug)]
 pub struct EtcdWatch {
-    core: Core,
+    api: MemberApi,
 }
 
 impl EtcdWatch {
     /// Creates the service.
-    pub(crate) fn of(core: Core) -> Self {
-        EtcdWatch { core }
+    pub(crate) fn of(api: MemberApi) -> Self {
+        EtcdWatch { api }
     }
 
     /// Serves the method `Watch`. A large revision is sent while it is read.
@@ -56,25 +56,25 @@ impl EtcdWatch {
         request: Request<Streaming<pb::WatchRequest>>,
     ) -> Result<Response<Streamed<EncodedStream>>, Status> {
         let requires_leader = requires_leader(request.metadata().as_ref());
-        let budget = self.core.reads.memory().events();
+        let budget = self.api.reads.memory().events();
         let reports_stalls = request.metadata().contains_key(REPORT_STALLS);
-        let stall = self.core.handle.stall().filter(|_| reports_stalls);
+        let stall = self.api.handle.stall().filter(|_| reports_stalls);
         let reported_stalled = reports_stalls.then_some(stall.is_some());
         let open = async {
-            let context = Context::of(&request, &self.core.handle)?;
-            self.core.handle.require_changes(requires_leader)?;
-            let (requests, answers) = self.core.watch.open_within(budget);
+            let context = Context::of(&request, &self.api.handle)?;
+            self.api.handle.require_changes(requires_leader)?;
+            let (requests, answers) = self.api.watch.open_within(budget);
             let (end, ended) = oneshot::channel();
             answers.accept_large();
             let responses = WatchStream {
-                core: self.core.clone(),
+                api: self.api.clone(),
                 answers,
                 ended: Some(ended),
                 waiting: Vec::new().into_iter(),
                 sending: None,
             };
             tokio::spawn(listen(
-                self.core.clone(),
+                self.api.clone(),
                 context,
                 request.into_inner(),
                 requests,
@@ -87,11 +87,11 @@ impl EtcdWatch {
             })
         };
         let responses = self
-            .core
+            .api
             .streamed(rpc!("Watch/Watch"), requires_leader, open)
             .await?;
         let mut response = holding(responses.into_inner(), Some(Held::within(budget)));
-        self.core.handle.ancestry().add_to(response.metadata_mut());
+        self.api.handle.ancestry().add_to(response.metadata_mut());
         if let Some(why) = stall {
             let why = BinaryMetadataValue::from_bytes(why.as_bytes());
             response.metadata_mut().insert_bin(STALL, why);
@@ -103,22 +103,22 @@ impl EtcdWatch {
 /// Forwards the client's requests to the watch hub until the stream ends or this member stops.
 /// `reported_stalled` is `None` for a client that has not asked about stalls.
 async fn listen(
-    core: Core,
+    api: MemberApi,
     mut context: Context,
     mut client: Streaming<pb::WatchRequest>,
     requests: StreamRequests,
     mut end: oneshot::Sender<Status>,
     reported_stalled: Option<bool>,
 ) {
-    let mut phase = core.phase.clone();
+    let mut phase = api.phase.clone();
     let requires_leader = context.require_leader;
     let why = {
         let asked = async {
             while let Some(request) = client.message().await? {
-                core.metrics.note_received(rpc!("Watch/Watch"));
+                api.metrics.note_received(rpc!("Watch/Watch"));
                 // The stream outlives the deadline of its first request.
-                context.deadline = core.handle.deadline(None);
-                forward(&core, &context, request, &requests).await?;
+                context.deadline = api.handle.deadline(None);
+                forward(&api, &context, request, &requests).await?;
             }
             // The client has closed its sending side. Its watches stay active.
             requests.half_close();
@@ -127,9 +127,9 @@ async fn listen(
         tokio::select! {
             Err(why) = asked => why,
             () = end.closed() => return,
-            why = core.handle.end_of_changes(requires_leader) => why,
-            why = core.handle.stall_changed(reported_stalled == Some(true)), if reported_stalled.is_some() => why,
-            why = core.handle.demoted() => why,
+            why = api.handle.end_of_changes(requires_leader) => why,
+            why = api.handle.stall_changed(reported_stalled == Some(true)), if reported_stalled.is_some() => why,
+            why = api.handle.demoted() => why,
             _ = phase.wait_for(|phase| *phase >= Phase::Draining) => Status::from(Cause::Stopped.of_read()),
         }
     };
@@ -139,7 +139,7 @@ async fn listen(
 
 /// An error ends the stream, and the client resumes its watches on another.
 async fn forward(
-    core: &Core,
+    api: &MemberApi,
     context: &Context,
     request: pb::WatchRequest,
     requests: &StreamRequests,
@@ -160,13 +160,13 @@ async fn forward(
                 progress_notify: create.progress_notify,
                 fragment: create.fragment,
             };
-            let permitted = match core.refused_anyway(&request) {
+            let permitted = match api.refused_anyway(&request) {
                 Some(passed) => Ok(passed),
                 None => {
                     // A refused watch is over for good, so this member must not refuse a token that it only lacks so far.
-                    let caught_up = core.catch_up_with_login(context).await;
+                    let caught_up = api.catch_up_with_login(context).await;
                     caught_up.map_err(|error| retried(error.into()))?;
-                    core.may_watch(context, &request.range).await
+                    api.may_watch(context, &request.range).await
                 }
             };
             match permitted {
@@ -185,7 +185,7 @@ async fn forward(
 /// The responses of one stream.
 #[derive(Debug)]
 struct WatchStream {
-    core: Core,
+    api: MemberApi,
     answers: StreamAnswers,
     /// Receives the error that ends the stream. `None` once the stream has ended.
     ended: Option<oneshot::Receiver<Status>>,
@@ -217,12 +217,12 @@ impl Stream for EncodedStream {
                 return Poll::Ready(None);
             };
             let is_large = matches!(&output, WatchOutput::Events { events, .. } if events.is_empty());
-            let response = response(&responses.core, output);
+            let response = response(&responses.api, output);
             if !is_large {
                 return Poll::Ready(Some(Ok(watch_encoding::encode(response))));
             }
             let revision = responses.answers.next_large().expect("it comes with its message");
-            *large = Some(watch_large::messages(responses.core.clone(), response, revision));
+            *large = Some(watch_large::messages(responses.api.clone(), response, revision));
         }
     }
 }
@@ -230,8 +230,8 @@ impl Stream for EncodedStream {
 impl WatchStream {
     fn poll_output(&mut self, context: &mut TaskContext<'_>) -> Poll<Option<Result<WatchOutput, Status>>> {
         // Two reads of the clock for each response are spent only with etcd's `--metrics=extensive`.
-        let is_etcd = self.core.member_ids() == MemberIds::Etcd;
-        let sends = self.core.metrics.watch_sends().filter(|_| is_etcd);
+        let is_etcd = self.api.member_ids() == MemberIds::Etcd;
+        let sends = self.api.metrics.watch_sends().filter(|_| is_etcd);
         if let Some((sends, send)) = sends.zip(self.sending.take()) {
             sends.end(send);
         }
@@ -261,9 +261,9 @@ impl WatchStream {
     }
 }
 
-fn response(core: &Core, output: WatchOutput) -> pb::WatchResponse {
+fn response(api: &MemberApi, output: WatchOutput) -> pb::WatchResponse {
     let with_header = |revision| pb::WatchResponse {
-        header: Some(core.header(revision)),
+        header: Some(api.header(revision)),
         ..Default::default()
     };
     match output {
@@ -292,7 +292,7 @@ fn response(core: &Core, output: WatchOutput) -> pb::WatchResponse {
             events,
             fragment,
         } => {
-            core.metrics.events.add(events.len() as u64);
+            api.metrics.events.add(events.len() as u64);
             let events = events.into_iter().map(Into::into).collect();
             pb::WatchResponse {
                 watch_id,

@@ -3,15 +3,14 @@
 use std::time::{Duration, Instant};
 
 use kvorum_api::audit::Subject;
-use kvorum_api::core::Core;
+use kvorum_api::context::Context;
+use kvorum_api::member::MemberApi;
 use kvorum_api::rpc;
 use kvorum_mvcc::follow::{Phase, Step};
 use kvorum_mvcc::site::Role;
 use kvorum_proto::Outcome;
 use kvorum_proto::kvorum::v1::{FollowPhase, FollowRequest, FollowResponse};
 use tonic::{Request, Response, Status};
-
-use kvorum_api::context::Context;
 
 /// A promotion begins only if the lag and the age of its measurement are below this. The source's writers wait for the lag.
 const BEHIND_MS_MAX: u64 = 5000;
@@ -25,7 +24,7 @@ const NO_SPACE: &str = "this cluster has reached its quota or filled a disk, so 
                         the source and run `kvorum defrag`";
 
 #[derive(Clone, Debug)]
-pub(crate) struct FollowService(pub Core);
+pub(crate) struct FollowService(pub MemberApi);
 
 impl FollowService {
     pub async fn status(&self, request: Request<FollowRequest>) -> Result<Response<FollowResponse>, Status> {

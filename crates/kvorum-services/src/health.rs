@@ -1,18 +1,17 @@
 //! gRPC's health service. The status is "serving" until the member begins to shut down. As in etcd, a learner rejects
 //! health requests (see `kvorum_api::grpc::routes`).
 
+use kvorum_api::condition::Check;
+use kvorum_api::context::requires_leader;
+use kvorum_api::grpc::streamed::Streamed;
+use kvorum_api::member::MemberApi;
+use kvorum_api::rpc;
 use kvorum_port::http::Phase;
 use kvorum_proto::grpc_health::v1::health_check_response::ServingStatus;
 use kvorum_proto::grpc_health::v1::{HealthCheckRequest, HealthCheckResponse};
 use kvorum_proto::site_claim::EXPECTATION;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
-
-use kvorum_api::condition::Check;
-use kvorum_api::context::requires_leader;
-use kvorum_api::core::Core;
-use kvorum_api::grpc::streamed::Streamed;
-use kvorum_api::rpc;
 
 /// The services whose health can be queried. The empty name means the whole server.
 const SERVICES: [&str; 10] = [
@@ -28,29 +27,29 @@ const SERVICES: [&str; 10] = [
     "kvorum.v1.Kvorum",
 ];
 
-/// The name under which load balancers ask for [`Core::check_primary`].
+/// The name under which load balancers ask for [`MemberApi::check_primary`].
 const PRIMARY: &str = "kvorum.primary";
 
 /// The gRPC service `grpc.health.v1.Health`.
 #[derive(Clone, Debug)]
-pub struct HealthService(Core);
+pub struct HealthService(MemberApi);
 
 impl HealthService {
     /// Creates the service.
-    pub(crate) fn of(core: Core) -> Self {
-        HealthService(core)
+    pub(crate) fn of(api: MemberApi) -> Self {
+        HealthService(api)
     }
 }
 
 /// How often a stream repeats its check. A balancer must learn of a switchover before the old primary closes its connections.
 const POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(500);
 
-async fn status_of(core: &Core, service: &str) -> ServingStatus {
+async fn status_of(api: &MemberApi, service: &str) -> ServingStatus {
     let is_serving = if service == PRIMARY {
-        core.check_primary().await.is_ok()
+        api.check_primary().await.is_ok()
     } else if SERVICES.contains(&service) {
-        let is_stopping = *core.phase.borrow() > Phase::Serving;
-        !is_stopping && core.conditions().failing(Check::Grpc).next().is_none()
+        let is_stopping = *api.phase.borrow() > Phase::Serving;
+        !is_stopping && api.conditions().failing(Check::Grpc).next().is_none()
     } else {
         return ServingStatus::ServiceUnknown;
     };
@@ -90,18 +89,18 @@ impl HealthService {
         request: Request<HealthCheckRequest>,
     ) -> Result<Response<Streamed<ReceiverStream<Result<HealthCheckResponse, Status>>>>, Status> {
         let (changes, receiver) = tokio::sync::mpsc::channel(1);
-        let core = self.0.clone();
+        let api = self.0.clone();
         // The stream must not keep an unknown name, which can be as large as a request.
         let mut names = SERVICES.into_iter().chain([PRIMARY]);
         let service = names
             .find(|name| *name == request.get_ref().service)
             .unwrap_or("unknown");
         tokio::spawn(async move {
-            let mut phase = core.phase.clone();
+            let mut phase = api.phase.clone();
             let mut sent = None;
             loop {
                 let is_over = *phase.borrow_and_update() >= Phase::Draining;
-                let status = status_of(&core, service).await;
+                let status = status_of(&api, service).await;
                 let has_changed = sent.replace(status) != Some(status);
                 if (has_changed && changes.send(Ok(answer(status))).await.is_err()) || is_over {
                     return;

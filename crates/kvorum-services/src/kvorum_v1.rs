@@ -3,25 +3,25 @@
 use std::sync::Arc;
 
 use futures_util::stream::{self, BoxStream};
+use kvorum_api::admin::operations;
+use kvorum_api::audit::Subject;
+use kvorum_api::context::{Context, requires_leader, session_id};
+use kvorum_api::errors::unexpected_reply;
+use kvorum_api::grpc::streamed::Streamed;
+use kvorum_api::member::MemberApi;
+use kvorum_api::member::access::list::List;
+use kvorum_api::member::member_list::{joined, members};
+use kvorum_api::memory::budget::Held;
+use kvorum_api::rpc;
 use kvorum_model::{Command, KeyRange, MemberRecord, Reply};
-use kvorum_node::{AdminRequest, NodeStatus};
+use kvorum_options::InitialMember;
 use kvorum_proto::kvorum::v1::{self as pb, MemberSelector};
 use kvorum_proto::{EtcdError, Outcome, Reason};
+use kvorum_replica::{AdminRequest, ReplicaStatus};
 use tonic::{Code, Request, Response, Status};
 
 use crate::cluster::has_published;
 use crate::etcd_kv::holding;
-use kvorum_api::admin::operations;
-use kvorum_api::audit::Subject;
-use kvorum_api::context::{Context, requires_leader, session_id};
-use kvorum_api::core::Core;
-use kvorum_api::core::access::list::List;
-use kvorum_api::core::member_list::{joined, members};
-use kvorum_api::errors::unexpected_reply;
-use kvorum_api::grpc::streamed::Streamed;
-use kvorum_api::memory::budget::Held;
-use kvorum_api::rpc;
-use kvorum_options::InitialMember;
 
 /// Maximum number of records in one message of an export.
 const EXPORT_RECORDS: usize = 1000;
@@ -35,12 +35,12 @@ const PUBLISH_POLLS: u32 = 100;
 
 /// The gRPC service `kvorum.v1.Kvorum`.
 #[derive(Clone, Debug)]
-pub struct KvorumService(Core);
+pub struct KvorumService(MemberApi);
 
 impl KvorumService {
     /// Creates the service.
-    pub(crate) fn of(core: Core) -> Self {
-        KvorumService(core)
+    pub(crate) fn of(api: MemberApi) -> Self {
+        KvorumService(api)
     }
 
     async fn register(&self, request: Request<pb::RegisterSessionRequest>) -> Result<u64, Status> {
@@ -110,7 +110,7 @@ impl KvorumService {
 
     /// Looks up `name` among the initial members in the local options, and returns the member's ID. Skips members whose
     /// name is already in the replicated cluster state.
-    fn unpublished_initial_member(&self, status: &NodeStatus, name: &str) -> Option<u64> {
+    fn unpublished_initial_member(&self, status: &ReplicaStatus, name: &str) -> Option<u64> {
         let is_silent = |id: &u64| {
             let record = status.cluster.members.get(id);
             status.configuration.contains(*id) && record.is_none_or(|record| record.name.is_empty())
@@ -144,7 +144,7 @@ impl KvorumService {
     }
 
     /// Waits until `shows` returns `true` for the published status, or until a timeout. Returns the status.
-    async fn status_once(&self, shows: impl Fn(&NodeStatus) -> bool) -> Arc<NodeStatus> {
+    async fn status_once(&self, shows: impl Fn(&ReplicaStatus) -> bool) -> Arc<ReplicaStatus> {
         for _ in 0..PUBLISH_POLLS {
             let status = self.0.handle.status();
             if shows(&status) {
@@ -157,13 +157,13 @@ impl KvorumService {
 
     /// Waits until the published status shows the store's current applied index, or until a timeout. Returns the
     /// status.
-    async fn status_now(&self) -> Arc<NodeStatus> {
+    async fn status_now(&self) -> Arc<ReplicaStatus> {
         let applied = self.0.handle.state().facts().applied;
         self.status_once(|status| status.applied >= applied).await
     }
 
     /// Waits until `changed` returns `true` for the published status, or until a timeout. Returns the members.
-    async fn members_once(&self, changed: impl Fn(&NodeStatus) -> bool) -> Vec<pb::Member> {
+    async fn members_once(&self, changed: impl Fn(&ReplicaStatus) -> bool) -> Vec<pb::Member> {
         members(&*self.status_once(changed).await)
     }
 
@@ -295,7 +295,7 @@ impl KvorumService {
         let id = self.selected(&context, request.member).await?;
         let addresses = Self::new_member_record("-".to_owned(), request.peer_addresses)?.peer_addresses;
         self.0.move_member(&context, id, addresses.clone()).await?;
-        let is_there = |status: &NodeStatus| {
+        let is_there = |status: &ReplicaStatus| {
             let record = status.cluster.members.get(&id);
             record.is_some_and(|record| record.peer_addresses == addresses)
         };

@@ -2,13 +2,13 @@
 //!
 //! For compatibility, errors have the same texts and gRPC codes as in etcd, which uses `Unknown` for most of them.
 
+use kvorum_api::member::MemberApi;
+use kvorum_api::rpc;
 use kvorum_proto::etcdserverpb as pb;
 use kvorum_proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 use tonic::{Request, Response, Status};
 
 use crate::concurrency::{Caller, Queues, step_failed};
-use kvorum_api::core::Core;
-use kvorum_api::rpc;
 
 /// The gRPC service `v3lockpb.Lock`.
 #[derive(Clone, Debug)]
@@ -16,8 +16,8 @@ pub struct LockService(Queues);
 
 impl LockService {
     /// Creates the service.
-    pub(crate) fn of(core: Core) -> Self {
-        LockService(Queues::new(core))
+    pub(crate) fn of(api: MemberApi) -> Self {
+        LockService(Queues::new(api))
     }
 
     async fn acquire(&self, request: Request<LockRequest>) -> Result<LockResponse, Status> {
@@ -48,10 +48,7 @@ impl LockService {
 // The gRPC methods.
 impl LockService {
     pub(crate) async fn lock(&self, request: Request<LockRequest>) -> Result<Response<LockResponse>, Status> {
-        self.0
-            .core
-            .counted(rpc!("Lock/Lock"), self.acquire(request))
-            .await
+        self.0.api.counted(rpc!("Lock/Lock"), self.acquire(request)).await
     }
 
     pub(crate) async fn unlock(
@@ -59,7 +56,7 @@ impl LockService {
         request: Request<UnlockRequest>,
     ) -> Result<Response<UnlockResponse>, Status> {
         self.0
-            .core
+            .api
             .counted(rpc!("Lock/Unlock"), self.release(request))
             .await
     }

@@ -1,22 +1,23 @@
 //! etcd's Maintenance service: status, alarms, hashes and snapshots of a member, defragmentation, and leadership
 //! transfers.
 
-use kvorum_model::Alarm;
-use kvorum_node::{AdminError, AdminRequest};
-use kvorum_proto::SNAPSHOT_LINEARIZABLE;
-use kvorum_proto::etcdserverpb::downgrade_request::DowngradeAction;
-use kvorum_proto::etcdserverpb::{self as pb, AlarmType, alarm_request::AlarmAction};
-use tonic::{Request, Response, Status};
-
-use crate::snapshot::{SnapshotStream, stream};
 use kvorum_api::audit::Subject;
 use kvorum_api::condition::{Check, Condition, Present};
 use kvorum_api::context::{Context, requires_leader};
-use kvorum_api::core::Core;
 use kvorum_api::grpc::patience::Patience;
 use kvorum_api::grpc::streamed::Streamed;
+use kvorum_api::member::MemberApi;
 use kvorum_api::names::{alarm_type, minor_version, storage_version};
 use kvorum_api::rpc;
+use kvorum_model::Alarm;
+use kvorum_proto::SNAPSHOT_LINEARIZABLE;
+use kvorum_proto::etcdserverpb::alarm_request::AlarmAction;
+use kvorum_proto::etcdserverpb::downgrade_request::DowngradeAction;
+use kvorum_proto::etcdserverpb::{self as pb, AlarmType};
+use kvorum_replica::{AdminError, AdminRequest};
+use tonic::{Request, Response, Status};
+
+use crate::snapshot::{SnapshotStream, stream};
 
 /// Interval at which `MoveLeader` checks whether the target has become the leader.
 const LEADER_POLL: std::time::Duration = std::time::Duration::from_millis(5);
@@ -26,53 +27,53 @@ const DB_BYTES_MIN: u64 = 4096;
 
 /// The gRPC service `etcdserverpb.Maintenance`.
 #[derive(Clone, Debug)]
-pub struct MaintenanceService(Core);
+pub struct MaintenanceService(MemberApi);
 
 impl MaintenanceService {
     /// Creates the service.
-    pub(crate) fn of(core: Core) -> Self {
-        MaintenanceService(core)
+    pub(crate) fn of(api: MemberApi) -> Self {
+        MaintenanceService(api)
     }
 
     fn status_of_member(&self) -> pb::StatusResponse {
-        let core = &self.0;
+        let api = &self.0;
         let (status, facts, store_metrics) = (
-            core.handle.status(),
-            core.handle.state().facts(),
-            core.handle.store_metrics(),
+            api.handle.status(),
+            api.handle.state().facts(),
+            api.handle.store_metrics(),
         );
         let db_bytes = store_metrics.disk_bytes.max(DB_BYTES_MIN) as i64;
 
         let line = |present: Present| match present.condition {
-            Condition::NoLeader if core.handle.is_in_doubt() => core.handle.why_not_ready(),
+            Condition::NoLeader if api.handle.is_in_doubt() => api.handle.why_not_ready(),
             Condition::NoLeader => "etcdserver: no leader".to_owned(),
             _ => present.to_string(),
         };
-        let failing = core.conditions().failing(Check::EtcdStatus);
+        let failing = api.conditions().failing(Check::EtcdStatus);
         let mut errors: Vec<String> = failing
             .filter(|present| present.condition.row().alarm.is_none())
             .map(line)
             .collect();
         // Alarms have etcd's format: Go's text form of a protobuf message, including the trailing space.
         errors.extend(
-            core.alarms().into_iter().map(|(alarm, member)| {
+            api.alarms().into_iter().map(|(alarm, member)| {
                 format!("memberID:{member} alarm:{} ", alarm_type(alarm).as_str_name())
             }),
         );
 
         pb::StatusResponse {
-            header: Some(core.header(facts.revision)),
-            version: core.options.etcd.version.clone(),
+            header: Some(api.header(facts.revision)),
+            version: api.options.etcd.version.clone(),
             db_size: db_bytes,
             leader: status.leader,
             raft_index: status.commit,
             raft_term: status.term,
             raft_applied_index: status.applied,
             errors,
-            db_size_in_use: db_bytes.min(core.handle.store_bytes_in_use().max(DB_BYTES_MIN) as i64),
+            db_size_in_use: db_bytes.min(api.handle.store_bytes_in_use().max(DB_BYTES_MIN) as i64),
             is_learner: status.is_learner(),
-            storage_version: storage_version(&core.options.etcd.version),
-            db_size_quota: core.space_limits().quota_bytes as i64,
+            storage_version: storage_version(&api.options.etcd.version),
+            db_size_quota: api.space_limits().quota_bytes as i64,
             downgrade_info: Some(pb::DowngradeInfo::default()),
         }
     }

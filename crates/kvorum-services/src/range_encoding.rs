@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
-use kvorum_api::core::Core;
-use kvorum_api::core::access::list::{List, Part};
 use kvorum_api::grpc::unary::Encoded;
+use kvorum_api::member::MemberApi;
+use kvorum_api::member::access::list::{List, Part};
 use kvorum_api::memory::budget::Held;
 use kvorum_api::metrics::Call;
 use kvorum_mvcc::Metadata;
@@ -34,8 +34,8 @@ fn measure(key_bytes: usize, metadata: &Metadata) -> usize {
 }
 
 /// The response for a list whose first part is the whole answer.
-pub(crate) fn whole(core: &Core, Part { seen, held }: Part) -> Response<Encoded> {
-    let response = range_response(seen.answer, core.header(seen.revision));
+pub(crate) fn whole(api: &MemberApi, Part { seen, held }: Part) -> Response<Encoded> {
+    let response = range_response(seen.answer, api.header(seen.revision));
     let is_one_piece =
         fitting(&response.kvs) == response.kvs.len() && !response.kvs.last().is_some_and(is_large);
     let encoded = match is_one_piece {
@@ -47,7 +47,7 @@ pub(crate) fn whole(core: &Core, Part { seen, held }: Part) -> Response<Encoded>
 
 /// The response for a list that is sent while it is read. `call` ends with the last piece.
 pub(crate) async fn in_parts(
-    core: &Core,
+    api: &MemberApi,
     mut list: List,
     call: Call<'_>,
 ) -> Result<Response<Encoded>, Status> {
@@ -55,7 +55,7 @@ pub(crate) async fn in_parts(
         Ok(size) => size,
         Err(status) => return call.end(Err(status)),
     };
-    let mut header = Some(core.header(list.revision()));
+    let mut header = Some(api.header(list.revision()));
     let without_records = RangeResponse {
         header,
         kvs: Vec::new(),
@@ -77,10 +77,10 @@ pub(crate) async fn in_parts(
         }
         Err(status) => stream::iter([Err(status)]).right_stream(),
     });
-    let encoded = Encoded::streamed(length, core.ending_with(call, pieces));
+    let encoded = Encoded::streamed(length, api.ending_with(call, pieces));
     Ok(holding(
         encoded,
-        Some(Held::within(core.reads.memory().responses())),
+        Some(Held::within(api.reads.memory().responses())),
     ))
 }
 

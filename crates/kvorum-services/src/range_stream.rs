@@ -1,8 +1,8 @@
 //! Serves `RangeStream`: sends a list in chunks. Chunks have etcd's sizes and begin very small.
 
 use futures_util::stream::{self, BoxStream};
-use kvorum_api::core::Core;
-use kvorum_api::core::access::list::List;
+use kvorum_api::member::MemberApi;
+use kvorum_api::member::access::list::List;
 use kvorum_model as model;
 use kvorum_proto::convert::range_response;
 use kvorum_proto::etcdserverpb as pb;
@@ -27,11 +27,8 @@ pub(crate) fn is_streamable(request: &model::RangeRequest) -> bool {
 }
 
 /// The chunks of a list. Only the last one has the header, `more` and `count`.
-pub(crate) fn chunks(core: &Core, list: List) -> RangeStream {
-    let (header, bytes_max) = (
-        core.header(list.revision()),
-        core.handle.limits().request_bytes_max,
-    );
+pub(crate) fn chunks(api: &MemberApi, list: List) -> RangeStream {
+    let (header, bytes_max) = (api.header(list.revision()), api.handle.limits().request_bytes_max);
     let start = Some((list.into_parts(), FIRST_CHUNK_RECORDS));
     Box::pin(stream::try_unfold(start, move |state| async move {
         let Some((mut parts, mut records_max)) = state else {

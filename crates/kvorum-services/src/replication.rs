@@ -6,21 +6,20 @@ use bytes::Bytes;
 use futures_util::Stream;
 use kvorum_api::activity::now_ms;
 use kvorum_api::audit::Subject;
-use kvorum_api::core::Core;
-use kvorum_api::core::access::reads::state_status;
-use kvorum_api::core::site::Question;
+use kvorum_api::context::Context;
 use kvorum_api::grpc::service::Service;
+use kvorum_api::member::MemberApi;
+use kvorum_api::member::access::reads::state_status;
+use kvorum_api::member::site::Question;
 use kvorum_api::replica::local::LocalState;
 use kvorum_api::rpc;
-use kvorum_mvcc::site::{Call, Card, Feed, Order, Wish};
+use kvorum_mvcc::site::{Call, Feed, Order, SiteInfo, Wish};
 use kvorum_mvcc::{SITES, floor};
 use kvorum_proto::STANDBY_LEVEL;
 use kvorum_proto::kvorum::v1::SiteBytes;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Status};
-
-use kvorum_api::context::Context;
 
 /// Beside `root`, users with this role may copy everything, also the hashes of passwords.
 const COPY_ROLE: &str = "kvorum:copy";
@@ -38,40 +37,40 @@ const REHEARSAL: Duration = Duration::from_secs(5);
 
 type Piece = Result<SiteBytes, Status>;
 
-pub(crate) fn service(core: Core) -> Service<Core> {
-    Service::new("kvorum.v1.Replication", core)
-        .unary("Call", |core, request| {
-            Box::pin(core.counted(rpc!("Replication/Call"), call(core, request)))
+pub(crate) fn service(api: MemberApi) -> Service<MemberApi> {
+    Service::new("kvorum.v1.Replication", api)
+        .unary("Call", |api, request| {
+            Box::pin(api.counted(rpc!("Replication/Call"), call(api, request)))
         })
-        .stream("Pull", |core, request| {
-            Box::pin(core.streamed(rpc!("Replication/Pull"), false, pull(core, request)))
+        .stream("Pull", |api, request| {
+            Box::pin(api.streamed(rpc!("Replication/Pull"), false, pull(api, request)))
         })
-        .stream("Snapshot", |core, request| {
-            Box::pin(core.streamed(rpc!("Replication/Snapshot"), false, snapshot(core, request)))
+        .stream("Snapshot", |api, request| {
+            Box::pin(api.streamed(rpc!("Replication/Snapshot"), false, snapshot(api, request)))
         })
 }
 
-async fn call(core: &Core, request: Request<SiteBytes>) -> Result<SiteBytes, Status> {
-    let context = Context::of(&request, &core.handle)?;
+async fn call(api: &MemberApi, request: Request<SiteBytes>) -> Result<SiteBytes, Status> {
+    let context = Context::of(&request, &api.handle)?;
     let call = Call::decode(&request.get_ref().bytes);
     // First, because a site that refuses the caller counts as one with a leader.
-    core.barrier(&context).await?;
-    require_right(core, &context, call.as_ref().is_some_and(Call::fences)).await?;
+    api.barrier(&context).await?;
+    require_right(api, &context, call.as_ref().is_some_and(Call::fences)).await?;
     let call = call.ok_or_else(malformed)?;
-    let call = crate::site::duplicates::screen(core, call).await?;
+    let call = crate::site::duplicates::screen(api, call).await?;
     if let Call::Rehearse(caller) = &call {
-        rehearse(core, caller).await?;
+        rehearse(api, caller).await?;
     }
     if let Some(order) = call.order(now_ms()) {
-        obey(core, &context, order).await?;
+        obey(api, &context, order).await?;
     }
     Ok(SiteBytes {
-        bytes: feed(core)?.card().encode(),
+        bytes: feed(api)?.card().encode(),
     })
 }
 
-async fn obey(core: &Core, context: &Context, order: Order) -> Result<(), Status> {
-    let feed = feed(core)?;
+async fn obey(api: &MemberApi, context: &Context, order: Order) -> Result<(), Status> {
+    let feed = feed(api)?;
     let (card, following) = (feed.card(), feed.following());
     drop(feed);
     let is_news = match following.as_ref().and_then(|following| following.site.as_ref()) {
@@ -79,20 +78,20 @@ async fn obey(core: &Core, context: &Context, order: Order) -> Result<(), Status
         None => matches!(order, Order::Enrol(_)),
     };
     if is_news {
-        core.obey(context, order).await?;
+        api.obey(context, order).await?;
     }
     Ok(())
 }
 
 /// Fails unless this member can copy from the caller, as it must after a switch.
-async fn rehearse(core: &Core, caller: &Card) -> Result<(), Status> {
+async fn rehearse(api: &MemberApi, caller: &SiteInfo) -> Result<(), Status> {
     let id = caller.id;
     let question = Question {
         urls: caller.urls.clone(),
         patience: REHEARSAL,
         is_enough: Box::new(move |card| card.id == id),
     };
-    let answers = crate::site::answers_to(core, question).await;
+    let answers = crate::site::answers_to(api, question).await;
     if answers.iter().flatten().any(|card| card.id == id) {
         return Ok(());
     }
@@ -108,39 +107,42 @@ async fn rehearse(core: &Core, caller: &Card) -> Result<(), Status> {
     )))
 }
 
-async fn pull(core: &Core, request: Request<SiteBytes>) -> Result<impl Stream<Item = Piece> + use<>, Status> {
-    let context = Context::of(&request, &core.handle)?;
-    require_right(core, &context, false).await?;
+async fn pull(
+    api: &MemberApi,
+    request: Request<SiteBytes>,
+) -> Result<impl Stream<Item = Piece> + use<>, Status> {
+    let context = Context::of(&request, &api.handle)?;
+    require_right(api, &context, false).await?;
     let wish = Wish::decode(&request.get_ref().bytes).ok_or_else(malformed)?;
     let feature_level = announced_level(&request)?;
     let until = context.deadline.min(Instant::now() + WAIT);
     while wish.leases.is_none()
-        && core.handle.state().facts().revision <= wish.revision
+        && api.handle.state().facts().revision <= wish.revision
         && Instant::now() < until
     {
         tokio::time::sleep(POLL).await;
     }
-    core.barrier(&context).await?;
-    let feed = feed(core)?;
+    api.barrier(&context).await?;
+    let feed = feed(api)?;
     // The caller may have lost its role during the wait, before the newest changes of this feed.
-    require_right(core, &context, false).await?;
-    let page = core
+    require_right(api, &context, false).await?;
+    let page = api
         .reads
         .on_thread(move || feed.answer(&wish, feature_level).map(|page| page.encode()));
     let page = page.await?.map_err(|error| state_status(error.into()))?;
     Ok(futures_util::stream::iter(pieces(page)))
 }
 
-async fn snapshot(core: &Core, request: Request<SiteBytes>) -> Result<ReceiverStream<Piece>, Status> {
-    let context = Context::of(&request, &core.handle)?;
-    require_right(core, &context, false).await?;
+async fn snapshot(api: &MemberApi, request: Request<SiteBytes>) -> Result<ReceiverStream<Piece>, Status> {
+    let context = Context::of(&request, &api.handle)?;
+    require_right(api, &context, false).await?;
     let feature_level = announced_level(&request)?;
-    core.barrier(&context).await?;
-    let state = &**core.handle.state();
+    api.barrier(&context).await?;
+    let state = &**api.handle.state();
     let held = crate::snapshot::held_for_client(state, "a snapshot for a standby");
     let feed = feed_of(&*held)?;
     // The barrier may have brought a change of the caller's roles.
-    require_right(core, &context, false).await?;
+    require_right(api, &context, false).await?;
     let (sender, receiver) = mpsc::channel(PIECES_AHEAD);
     tokio::task::spawn_blocking(move || {
         // A send fails if the standby has disconnected.
@@ -174,18 +176,18 @@ fn pieces(mut rest: Bytes) -> impl Iterator<Item = Piece> {
     })
 }
 
-async fn require_right(core: &Core, context: &Context, fences: bool) -> Result<(), Status> {
-    core.require_token(context, Subject::Nothing)?;
+async fn require_right(api: &MemberApi, context: &Context, fences: bool) -> Result<(), Status> {
+    api.require_token(context, Subject::Nothing)?;
     let roles: &[&str] = if fences {
         &[FENCE_ROLE]
     } else {
         &[FENCE_ROLE, COPY_ROLE]
     };
-    core.require_any_role(context, roles).await
+    api.require_any_role(context, roles).await
 }
 
-fn feed(core: &Core) -> Result<Box<dyn Feed>, Status> {
-    feed_of(&**core.handle.state())
+fn feed(api: &MemberApi) -> Result<Box<dyn Feed>, Status> {
+    feed_of(&**api.handle.state())
 }
 
 fn feed_of(state: &dyn LocalState) -> Result<Box<dyn Feed>, Status> {

@@ -6,50 +6,49 @@
 mod quotas;
 
 use kvorum_api::audit::Subject;
-use kvorum_api::core::Core;
+use kvorum_api::context::Context;
 use kvorum_api::grpc::service::Service;
+use kvorum_api::member::MemberApi;
 use kvorum_api::rpc;
 use kvorum_model::limits::KEY_BYTES_CEILING;
 use kvorum_model::{Command, Quotas, Setting};
 use kvorum_mvcc::{FEATURE_LEVEL, Settings};
-use kvorum_node::Upgrade;
 use kvorum_proto::Outcome;
 use kvorum_proto::kvorum::v1::{GetSettingsRequest, SetSettingsRequest, SettingsResponse, SharedSettings};
+use kvorum_replica::Upgrade;
 use tonic::{Request, Status};
 
-use kvorum_api::context::Context;
-
-pub(crate) fn service(core: Core) -> Service<Core> {
-    Service::new("kvorum.v1.Settings", core)
-        .unary("Get", |core, request| {
-            Box::pin(core.counted(rpc!("Settings/Get"), get(core, request)))
+pub(crate) fn service(api: MemberApi) -> Service<MemberApi> {
+    Service::new("kvorum.v1.Settings", api)
+        .unary("Get", |api, request| {
+            Box::pin(api.counted(rpc!("Settings/Get"), get(api, request)))
         })
-        .unary("Set", |core, request| {
-            Box::pin(core.counted(rpc!("Settings/Set"), set(core, request)))
+        .unary("Set", |api, request| {
+            Box::pin(api.counted(rpc!("Settings/Set"), set(api, request)))
         })
 }
 
-async fn get(core: &Core, request: Request<GetSettingsRequest>) -> Result<SettingsResponse, Status> {
-    let context = Context::of(&request, &core.handle)?;
-    core.require_token(&context, Subject::Nothing)?;
-    core.require_user(&context).await?;
-    core.barrier(&context).await?;
-    Ok(response(core))
+async fn get(api: &MemberApi, request: Request<GetSettingsRequest>) -> Result<SettingsResponse, Status> {
+    let context = Context::of(&request, &api.handle)?;
+    api.require_token(&context, Subject::Nothing)?;
+    api.require_user(&context).await?;
+    api.barrier(&context).await?;
+    Ok(response(api))
 }
 
-async fn set(core: &Core, request: Request<SetSettingsRequest>) -> Result<SettingsResponse, Status> {
-    let context = Context::of(&request, &core.handle)?;
-    let changes = check(core, &context, request.get_ref()).await;
+async fn set(api: &MemberApi, request: Request<SetSettingsRequest>) -> Result<SettingsResponse, Status> {
+    let context = Context::of(&request, &api.handle)?;
+    let changes = check(api, &context, request.get_ref()).await;
     let changes = changes.map_err(|status| Outcome::NotApplied.mark(status))?;
     if let Some(wanted) = changes.quotas {
-        quotas::write(core, &context, wanted).await?;
+        quotas::write(api, &context, wanted).await?;
     }
     for change in changes.settings {
-        core.write(&context, Command::ClusterSetting(change.clone()))
+        api.write(&context, Command::ClusterSetting(change.clone()))
             .await?;
         tracing::info!(?change, "changed a setting of the cluster");
     }
-    Ok(response(core))
+    Ok(response(api))
 }
 
 /// What a request changes.
@@ -58,23 +57,23 @@ struct Changes {
     quotas: Option<Quotas>,
 }
 
-async fn check(core: &Core, context: &Context, request: &SetSettingsRequest) -> Result<Changes, Status> {
-    core.require_token(context, Subject::Nothing)?;
-    core.require_admin(context, Subject::Nothing).await?;
-    core.barrier(context).await?;
-    let changes = changes(core.handle.state().cluster().settings, request)?;
-    let state = core.handle.state();
+async fn check(api: &MemberApi, context: &Context, request: &SetSettingsRequest) -> Result<Changes, Status> {
+    api.require_token(context, Subject::Nothing)?;
+    api.require_admin(context, Subject::Nothing).await?;
+    api.barrier(context).await?;
+    let changes = changes(api.handle.state().cluster().settings, request)?;
+    let state = api.handle.state();
     if !changes.is_empty()
         && state.is_following()
         && state
             .following()
             .is_some_and(|following| following.site.is_some())
     {
-        return Err(core.handle.standby_refusal());
+        return Err(api.handle.standby_refusal());
     }
-    let quotas = quotas::changed(core, request.quotas.unwrap_or_default())?;
+    let quotas = quotas::changed(api, request.quotas.unwrap_or_default())?;
     // An older version could not take the change back.
-    if (!changes.is_empty() || quotas.is_some()) && is_upgrading(core) {
+    if (!changes.is_empty() || quotas.is_some()) && is_upgrading(api) {
         return Err(Status::failed_precondition(
             "kvorum: cannot change settings while an upgrade is not finished; see `kvorum upgrade status`",
         ));
@@ -120,26 +119,26 @@ fn changes(current: Settings, request: &SetSettingsRequest) -> Result<Vec<Settin
     Ok(changes)
 }
 
-fn is_upgrading(core: &Core) -> bool {
-    let (configuration, cluster) = core.membership();
+fn is_upgrading(api: &MemberApi) -> bool {
+    let (configuration, cluster) = api.membership();
     let upgrade = Upgrade::new(&cluster, &configuration);
     // This member may not have published its version yet.
     upgrade.level < upgrade.target.max(FEATURE_LEVEL)
 }
 
-fn response(core: &Core) -> SettingsResponse {
-    let settings = core.handle.state().cluster().settings;
+fn response(api: &MemberApi) -> SettingsResponse {
+    let settings = api.handle.state().cluster().settings;
     SettingsResponse {
         settings: Some(SharedSettings {
             history_ms: Some(settings.history_ms),
             key_bytes_max: Some(settings.key_bytes_max),
         }),
-        member: core.handle.identity().name.clone(),
-        ignored: Some(core.ignored_settings(&settings)),
-        compacts_as_etcd: core.options.etcd.compaction.is_some(),
-        is_standby: core.handle.state().is_following(),
-        is_upgrading: is_upgrading(core),
-        quotas: Some(core.conditions().quota_status()),
+        member: api.handle.identity().name.clone(),
+        ignored: Some(api.ignored_settings(&settings)),
+        compacts_as_etcd: api.options.etcd.compaction.is_some(),
+        is_standby: api.handle.state().is_following(),
+        is_upgrading: is_upgrading(api),
+        quotas: Some(api.conditions().quota_status()),
     }
 }
 

@@ -1,7 +1,7 @@
 //! The method `Maintenance/Snapshot`: sends the state of the store as one stream of bytes. Each message says how many
 //! bytes remain, and a hash at the end proves that the stream is complete.
 //!
-//! The format is etcd's (`kvorum-etcd`), or kvorum's own (`docs/design/snapshot-format.md`) with the same frames as a snapshot
+//! The format is etcd's (`kvorum-etcd-files`), or kvorum's own (`docs/design/snapshot-format.md`) with the same frames as a snapshot
 //! sent between members. Either is generated in two passes over one view of the store. The first computes the length, and the
 //! second sends the bytes. Only a few messages are in memory at a time, even if the client reads slowly.
 
@@ -14,9 +14,9 @@ use std::time::Duration;
 use aws_lc_rs::digest;
 use bytes::Bytes;
 use kvorum_api::activity::client_address;
-use kvorum_api::core::Core;
+use kvorum_api::member::MemberApi;
 use kvorum_api::replica::local::{LocalState, SnapshotFrames};
-use kvorum_etcd::{Error, Export};
+use kvorum_etcd_files::{Error, Export};
 use kvorum_mvcc::exchange::Contents;
 use kvorum_proto::{SNAPSHOT_FORMAT, etcdserverpb as pb};
 use tokio::runtime::Handle;
@@ -56,11 +56,11 @@ pub(crate) fn held_for_client(state: &dyn LocalState, what: &str) -> Arc<dyn Loc
 /// Generates a snapshot on a blocking thread and returns it as a stream. Its format is the one in `metadata`. The default is
 /// etcd's, unless the members can still go back to a version that does not restore it.
 pub(crate) async fn stream(
-    core: &Core,
+    api: &MemberApi,
     metadata: &MetadataMap,
     version: String,
 ) -> Result<SnapshotStream, Status> {
-    let state = &**core.handle.state();
+    let state = &**api.handle.state();
     let is_etcds = match metadata.get(SNAPSHOT_FORMAT).map(|format| format.as_bytes()) {
         None => state.cluster().has_etcd_snapshots(),
         Some(b"etcd") => true,
@@ -73,7 +73,7 @@ pub(crate) async fn stream(
     };
     // The wait comes before the view, which keeps the store from freeing space.
     let place_to_sort = match is_etcds {
-        true => Some(core.reads.place_to_sort().await),
+        true => Some(api.reads.place_to_sort().await),
         false => None,
     };
     let held = held_for_client(state, "a snapshot download");

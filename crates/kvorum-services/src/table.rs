@@ -2,38 +2,39 @@
 
 use std::convert::identity;
 
+use kvorum_api::grpc::routes::RoutesBuilder;
+use kvorum_api::grpc::service::Service;
+use kvorum_api::member::MemberApi;
+
 use crate::follow::FollowService;
 use crate::upgrade::UpgradeService;
 use crate::{
     AuthService, ClusterService, ElectionService, EtcdKv, EtcdLease, EtcdWatch, HealthService, KvorumService,
     LockService, MaintenanceService,
 };
-use kvorum_api::core::Core;
-use kvorum_api::grpc::routes::RoutesBuilder;
-use kvorum_api::grpc::service::Service;
 
 /// Adds this crate's gRPC services to `builder`. Routing searches them in order, so the most used come first.
-pub fn add_services(builder: RoutesBuilder, core: &Core) -> RoutesBuilder {
-    let core = || core.clone();
-    let bytes_max = core().wire_bytes_max();
+pub fn add_services(builder: RoutesBuilder, api: &MemberApi) -> RoutesBuilder {
+    let api = || api.clone();
+    let bytes_max = api().wire_bytes_max();
     builder
-        .service(kv(EtcdKv::of(core())).message_bytes_max(bytes_max))
-        .service(watch(EtcdWatch::of(core())).message_bytes_max(bytes_max))
-        .service(lease(EtcdLease::of(core())).message_bytes_max(bytes_max))
-        .service(lock(LockService::of(core())).message_bytes_max(bytes_max))
-        .service(election(ElectionService::of(core())).message_bytes_max(bytes_max))
-        .service(kvorum(KvorumService::of(core())).message_bytes_max(bytes_max))
-        .service(maintenance(MaintenanceService::of(core())).message_bytes_max(bytes_max))
-        .service(cluster(ClusterService::of(core())).message_bytes_max(bytes_max))
-        .service(auth(AuthService::of(core())).message_bytes_max(bytes_max))
-        .service(upgrade(UpgradeService(core())).message_bytes_max(bytes_max))
-        .service(follow(FollowService(core())).message_bytes_max(bytes_max))
-        .service(crate::discovery::service(core()).message_bytes_max(bytes_max))
-        .service(crate::settings::service(core()).message_bytes_max(bytes_max))
-        .service(crate::site::service(core()).message_bytes_max(bytes_max))
-        .service(crate::replication::service(core()).message_bytes_max(bytes_max))
-        .service(crate::inspect::service(core()).message_bytes_max(bytes_max))
-        .service(health(HealthService::of(core())).message_bytes_max(bytes_max))
+        .service(kv(EtcdKv::of(api())).message_bytes_max(bytes_max))
+        .service(watch(EtcdWatch::of(api())).message_bytes_max(bytes_max))
+        .service(lease(EtcdLease::of(api())).message_bytes_max(bytes_max))
+        .service(lock(LockService::of(api())).message_bytes_max(bytes_max))
+        .service(election(ElectionService::of(api())).message_bytes_max(bytes_max))
+        .service(kvorum(KvorumService::of(api())).message_bytes_max(bytes_max))
+        .service(maintenance(MaintenanceService::of(api())).message_bytes_max(bytes_max))
+        .service(cluster(ClusterService::of(api())).message_bytes_max(bytes_max))
+        .service(auth(AuthService::of(api())).message_bytes_max(bytes_max))
+        .service(upgrade(UpgradeService(api())).message_bytes_max(bytes_max))
+        .service(follow(FollowService(api())).message_bytes_max(bytes_max))
+        .service(crate::discovery::service(api()).message_bytes_max(bytes_max))
+        .service(crate::settings::service(api()).message_bytes_max(bytes_max))
+        .service(crate::site::service(api()).message_bytes_max(bytes_max))
+        .service(crate::replication::service(api()).message_bytes_max(bytes_max))
+        .service(crate::inspect::service(api()).message_bytes_max(bytes_max))
+        .service(health(HealthService::of(api())).message_bytes_max(bytes_max))
 }
 
 fn kv(kv: EtcdKv) -> Service<EtcdKv> {

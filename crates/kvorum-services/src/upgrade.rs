@@ -2,19 +2,18 @@
 
 use kvorum_api::audit::Subject;
 use kvorum_api::condition::Condition;
-use kvorum_api::core::Core;
-use kvorum_api::core::member_list::members;
+use kvorum_api::context::Context;
+use kvorum_api::member::MemberApi;
+use kvorum_api::member::member_list::members;
 use kvorum_api::names::member_label;
 use kvorum_api::rpc;
-use kvorum_node::{NodeStatus, Upgrade};
 use kvorum_proto::Outcome;
 use kvorum_proto::kvorum::v1::{UpgradeRequest, UpgradeResponse};
+use kvorum_replica::{ReplicaStatus, Upgrade};
 use tonic::{Request, Response, Status};
 
-use kvorum_api::context::Context;
-
 #[derive(Clone, Debug)]
-pub(crate) struct UpgradeService(pub Core);
+pub(crate) struct UpgradeService(pub MemberApi);
 
 impl UpgradeService {
     pub async fn status(
@@ -95,8 +94,8 @@ impl UpgradeService {
     }
 
     /// The replica's status with the members as of the last applied entry. The published status may be older.
-    fn applied(&self) -> NodeStatus {
-        let mut status = NodeStatus::clone(&self.0.handle.status());
+    fn applied(&self) -> ReplicaStatus {
+        let mut status = ReplicaStatus::clone(&self.0.handle.status());
         (status.configuration, status.cluster) = self.0.membership();
         status
     }
@@ -106,7 +105,7 @@ fn refusal(text: String) -> Status {
     Outcome::NotApplied.mark(Status::failed_precondition(format!("kvorum: {text}")))
 }
 
-fn response(status: &NodeStatus) -> UpgradeResponse {
+fn response(status: &ReplicaStatus) -> UpgradeResponse {
     let upgrade = Upgrade::of(status);
     UpgradeResponse {
         feature_level: upgrade.level,

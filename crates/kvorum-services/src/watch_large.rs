@@ -3,8 +3,8 @@
 
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
-use kvorum_api::core::Core;
 use kvorum_api::grpc::unary::Encoded;
+use kvorum_api::member::MemberApi;
 use kvorum_api::memory::budget::Reserved;
 use kvorum_mvcc::ReadError;
 use kvorum_mvcc::watch::LargeRevision;
@@ -17,7 +17,7 @@ const PIECE_BYTES: usize = 256 * 1024;
 
 /// The messages for a revision. `head` is its response without events; `fragment` says whether fragments are accepted.
 pub(crate) fn messages(
-    core: Core,
+    api: MemberApi,
     head: WatchResponse,
     revision: LargeRevision,
 ) -> BoxStream<'static, Result<Encoded, Status>> {
@@ -29,7 +29,7 @@ pub(crate) fn messages(
                 ..head.clone()
             })
         };
-        return parts(core, revision).map_ok(fragment).boxed();
+        return parts(api, revision).map_ok(fragment).boxed();
     }
     let whole = async move {
         let mut measured = revision.clone();
@@ -40,9 +40,9 @@ pub(crate) fn messages(
             }
             Ok(bytes)
         };
-        let bytes = core.reads.on_thread(measure).await?.map_err(broke_off)?;
+        let bytes = api.reads.on_thread(measure).await?.map_err(broke_off)?;
         // Protobuf decodes the concatenation of the pieces as one message.
-        let pieces = parts(core, revision).map_ok(|(part, _)| part.encode_to_vec());
+        let pieces = parts(api, revision).map_ok(|(part, _)| part.encode_to_vec());
         let pieces = stream::iter([Ok(head.encode_to_vec())]).chain(pieces);
         Ok(Encoded::streamed(head.encoded_len() + bytes, pieces))
     };
@@ -50,22 +50,25 @@ pub(crate) fn messages(
 }
 
 /// Responses with nothing but the next events, and whether they are the last. Each counts in the budget until the next is read.
-fn parts(core: Core, revision: LargeRevision) -> BoxStream<'static, Result<(WatchResponse, bool), Status>> {
-    let next = |(core, mut revision, held): (Core, LargeRevision, Option<Reserved>)| async move {
+fn parts(
+    api: MemberApi,
+    revision: LargeRevision,
+) -> BoxStream<'static, Result<(WatchResponse, bool), Status>> {
+    let next = |(api, mut revision, held): (MemberApi, LargeRevision, Option<Reserved>)| async move {
         drop(held);
         if revision.is_done() {
             return Ok(None);
         }
-        let (part, revision) = core
+        let (part, revision) = api
             .reads
             .on_thread(move || (next_part(&mut revision), revision))
             .await?;
         let part = part.map_err(broke_off)?;
-        core.metrics.events.add(part.events.len() as u64);
-        let held = core.reads.memory().events().charge(part.encoded_len());
-        Ok(Some(((part, revision.is_done()), (core, revision, Some(held)))))
+        api.metrics.events.add(part.events.len() as u64);
+        let held = api.reads.memory().events().charge(part.encoded_len());
+        Ok(Some(((part, revision.is_done()), (api, revision, Some(held)))))
     };
-    stream::try_unfold((core, revision, None), next).boxed()
+    stream::try_unfold((api, revision, None), next).boxed()
 }
 
 fn next_part(revision: &mut LargeRevision) -> Result<WatchResponse, ReadError> {

@@ -127,7 +127,7 @@ pub(crate) fn ease_load_for_stragglers(env: &mut Env, hosts: &Hosts) {
     let Some(leader) = nemesis::leader(hosts).and_then(|id| hosts[&id].process()) else {
         return;
     };
-    let status = leader.node().raft().status();
+    let status = leader.replica().raft().status();
     let slowness = env.profile.slowness;
     let has_straggler = status.peers.iter().any(|peer| {
         let is_slow = slowness.sync.of(peer.id) + slowness.kibibyte.of(peer.id) > 0;
@@ -143,7 +143,7 @@ pub(crate) fn ease_load_for_stragglers(env: &mut Env, hosts: &Hosts) {
 
 /// Whether a follower refuses its clients because of its lasting slowness.
 fn must_shed(env: &Env, host: &Host) -> bool {
-    let Some(status) = host.process().map(|process| process.node().raft().status()) else {
+    let Some(status) = host.process().map(|process| process.replica().raft().status()) else {
         return false;
     };
     let slowness = env.profile.slowness;
@@ -156,7 +156,7 @@ fn must_shed(env: &Env, host: &Host) -> bool {
 
 fn is_shedding(host: &Host) -> bool {
     host.process()
-        .is_some_and(|process| process.node().health().is_shedding)
+        .is_some_and(|process| process.replica().health().is_shedding)
 }
 
 /// A minority that stays broken, and the answers that the other members still owe.
@@ -194,7 +194,7 @@ impl Outage {
                 attempt: None,
             })
         };
-        let backlog_of = |id: &MemberId| Some((*id, hosts[id].process()?.node().raft().status().writes.0));
+        let backlog_of = |id: &MemberId| Some((*id, hosts[id].process()?.replica().raft().status().writes.0));
         Outage {
             broken,
             backlogs: healthy.iter().filter_map(backlog_of).collect(),
@@ -212,7 +212,7 @@ impl Outage {
     /// and so would any commit. The terms until then are not wasted.
     fn skip_terms_of_backlogs(&mut self, hosts: &Hosts) {
         self.backlogs.retain(|id, last| {
-            let Some(raft) = hosts[id].process().map(|process| process.node().raft()) else {
+            let Some(raft) = hosts[id].process().map(|process| process.replica().raft()) else {
                 return false;
             };
             let is_pending = raft.status().writes.1 < *last;
@@ -287,5 +287,5 @@ impl Outage {
 /// The leader's term, or 0 without a leader.
 fn leading_term(hosts: &Hosts) -> Term {
     let leader = nemesis::leader(hosts).and_then(|id| hosts[&id].process());
-    leader.map_or(0, |process| process.node().raft().term())
+    leader.map_or(0, |process| process.replica().raft().term())
 }

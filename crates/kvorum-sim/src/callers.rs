@@ -6,8 +6,8 @@
 
 use bytes::Bytes;
 use kvorum_model::LogEntry;
-use kvorum_node::Proposal;
 use kvorum_raft::{Entry, EntryKind};
+use kvorum_replica::Proposal;
 
 use crate::clients::Answer;
 use crate::env::{Env, ProcessEvent};
@@ -42,15 +42,15 @@ impl Process {
         env.answer(caller.client, caller.attempt, Answer::Unknown);
         let deadline = self.wanted_until.insert(seq, self.clock.local(env.now));
         if !env.has_bug_in(Incident::CallersLeave) {
-            self.replica
-                .node
+            self.assembly
+                .replica
                 .cancel_write(seq, deadline.expect("the caller has arrived"));
         }
     }
 
     /// Checks the entries of a log write that this member has appended as the leader.
     pub(crate) fn check_appended(&self, env: &mut Env, entries: &[Entry]) {
-        let raft = self.node().raft();
+        let raft = self.replica().raft();
         for entry in entries {
             if raft.is_leader() && entry.term == raft.term() && entry.kind == EntryKind::Command {
                 self.check_wanted(env, "appends", &entry.data);

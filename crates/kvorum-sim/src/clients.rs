@@ -12,8 +12,8 @@ use kvorum_model::{
     Command, Compare, CompareResult, CompareTarget, DeleteRangeRequest, Error, KeyRange, KeyValue,
     PutRequest, RangeRequest, RangeResponse, Reply, RequestOp, ResponseOp, Revision, SessionRef, TxnRequest,
 };
-use kvorum_node::{LeaseAnswer, LeaseAsk};
 use kvorum_raft::{MemberId, Micros};
+use kvorum_replica::{LeaseAnswer, LeaseAsk};
 
 use crate::bugs::Bug;
 use crate::env::{Env, Event};

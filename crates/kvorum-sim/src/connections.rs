@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use kvorum_mvcc::ClusterState;
-use kvorum_node::peers::{
+use kvorum_raft::{MemberId, Micros, Token};
+use kvorum_replica::peers::{
     Conclusion, Dialer, Failure, Hello, Inquiry, Leaderless, Links, PATIENCE, Rejection, Responder, Verdict,
     are_same_addresses,
 };
-use kvorum_node::{Input, PeerMessage};
-use kvorum_raft::{MemberId, Micros, Token};
+use kvorum_replica::{Input, PeerMessage};
 
 use crate::bugs::Bug;
 use crate::damage::Rot;
@@ -126,7 +126,7 @@ impl Process {
     /// The process begins to look for its peers.
     pub(crate) fn begin_connections(&mut self, env: &mut Env) {
         self.net.led_at = env.now;
-        let cluster = self.node().cluster_with_leaving();
+        let cluster = self.replica().cluster_with_leaving();
         self.learn_cluster(env, &cluster);
         self.greet(env);
         self.after(env, LOOK_INTERVAL, ProcessEvent::Connections);
@@ -142,7 +142,8 @@ impl Process {
 
     /// Whether the member would still have its present records of the others after a crash.
     pub(crate) fn has_durable_records(&self) -> bool {
-        let has_learned_all = self.node().cluster_with_leaving().members == self.machine().cluster().members;
+        let has_learned_all =
+            self.replica().cluster_with_leaving().members == self.machine().cluster().members;
         has_learned_all && self.net.learned_at <= self.durable_commit
     }
 
@@ -351,13 +352,13 @@ impl Process {
         match self
             .net
             .links
-            .conclusion(now, self.node().raft().latest_configuration())?
+            .conclusion(now, self.replica().raft().latest_configuration())?
         {
             Conclusion::Removed => Some(End::Removed),
             // Nobody calls a removed member, so it rightly stops if strangers have taken the addresses that it knows.
             Conclusion::OtherCluster(_)
                 if self
-                    .node()
+                    .replica()
                     .raft()
                     .latest_configuration()
                     .removed
@@ -421,8 +422,8 @@ impl Process {
             let handed = env.net.last_forward(self.host, host);
             self.disconnected(env, host, handed);
         }
-        let (now, has_leader) = (self.clock.local(env.now), self.node().leader() != 0);
-        let configuration = self.replica.node.raft().latest_configuration();
+        let (now, has_leader) = (self.clock.local(env.now), self.replica().leader() != 0);
+        let configuration = self.assembly.replica.raft().latest_configuration();
         self.net.links.expect_members(now, configuration);
         for (peer, address) in self.net.links.search(now) {
             let question = self.net.links.question(peer);
@@ -442,7 +443,7 @@ impl Process {
     /// A joiner calls the cluster until its log names it: so the others learn where it is, even if another address was
     /// announced for it. So does a member whose store, which has the addresses of the others, did not open.
     pub(crate) fn greet(&mut self, env: &mut Env) {
-        let configuration = self.node().raft().latest_configuration();
+        let configuration = self.replica().raft().latest_configuration();
         let now = self.clock.local(env.now);
         if !self.net.links.must_greet(now, configuration) && self.rot != Rot::Unreadable {
             return;
@@ -458,7 +459,7 @@ impl Process {
 
     /// The core of a peer says so.
     pub(crate) fn on_removal_notice(&mut self, env: &mut Env, message: PeerMessage) {
-        let configuration = self.replica.node.raft().latest_configuration();
+        let configuration = self.assembly.replica.raft().latest_configuration();
         match self.net.links.on_removal_notice(message.from, configuration) {
             Inquiry::Confirmed => self.push(env, Input::Peer(message)),
             Inquiry::Ask(pause) => {
@@ -497,7 +498,7 @@ impl Process {
         if *awaited > 0 {
             return;
         }
-        let configuration = self.replica.node.raft().latest_configuration();
+        let configuration = self.assembly.replica.raft().latest_configuration();
         match self.net.links.inquired(configuration) {
             Inquiry::Ask(pause) => self.after(env, pause, ProcessEvent::Inquire),
             Inquiry::Confirmed => {

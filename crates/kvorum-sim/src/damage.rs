@@ -1,7 +1,7 @@
 //! A store that rots, and its rebuild from a peer, as the server's applier and rebuild task do it.
 
-use kvorum_node::{Input, Readiness};
 use kvorum_raft::{Index, MemberId, Message, MessageBody, Micros};
+use kvorum_replica::{Input, Readiness};
 
 use crate::env::{Env, ProcessEvent};
 use crate::network::Frame;
@@ -49,7 +49,7 @@ impl Process {
             return;
         }
         self.after(env, REQUEST_INTERVAL, ProcessEvent::Rebuild);
-        if let Some(wanted) = self.node().health().rebuild
+        if let Some(wanted) = self.replica().health().rebuild
             && let Some(&source) = wanted.sources.first()
             && !wanted.has_snapshot
         {
@@ -60,11 +60,11 @@ impl Process {
 
     /// A member with a damaged store asks for a snapshot. This one sends it unless it is sick, behind or busy.
     pub(crate) fn rebuild_requested(&mut self, env: &mut Env, peer: MemberId, at_least: Index) {
-        let is_ready = !self.knows_damage() && self.node().readiness() == Readiness::Ready;
+        let is_ready = !self.knows_damage() && self.replica().readiness() == Readiness::Ready;
         if !is_ready || self.machine().applied().1 < at_least || self.is_busy_for(peer) {
             return;
         }
-        let meta = match self.replica.apply.snapshot_meta() {
+        let meta = match self.assembly.apply.snapshot_meta() {
             Ok(meta) => meta,
             Err(error) => return env.fail(format!("member {}: {error}", self.id)),
         };

@@ -2,8 +2,8 @@
 
 use std::fmt::{self, Display, Formatter};
 
-use kvorum_node::{Effect, Input, PeerBody, PeerMessage, TermBody};
 use kvorum_raft::{Entry, Message, MessageBody, Persist};
+use kvorum_replica::{Effect, Input, PeerBody, PeerMessage, TermBody};
 
 /// Shows a value for the trace.
 pub(crate) struct Brief<'a, T>(pub &'a T);

@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use kvorum_node::history::History;
 use kvorum_raft::{LogId, MemberId};
+use kvorum_replica::history::History;
 
 use crate::env::{Env, Event};
 use crate::host::Host;
@@ -60,7 +60,7 @@ pub(crate) fn go_on(env: &mut Env, hosts: &mut Hosts, step: Step) {
             for (_, host) in away {
                 host.boot(env);
                 if let Some(process) = host.process() {
-                    let raft = process.node().raft();
+                    let raft = process.replica().raft();
                     let index = raft.commit();
                     let term = raft.term_at(index).expect("the log reaches to the commit");
                     env.committed_before.insert(host.id, LogId { term, index });
@@ -77,14 +77,14 @@ pub(crate) fn disorder(env: &mut Env, hosts: &Hosts) -> Option<String> {
     };
     let process = hosts[&leader].process().expect("a leader runs");
     let applied = process.machine().applied();
-    if process.node().raft().status().last.index != applied.1 {
+    if process.replica().raft().status().last.index != applied.1 {
         return Some(format!("leader {leader} has not applied its log"));
     }
     for host in hosts.values() {
         let Some(other) = host.process() else {
             return Some(format!("member {} does not run", host.id));
         };
-        let follows = other.node().leader() == leader && other.machine().applied() == applied;
+        let follows = other.replica().leader() == leader && other.machine().applied() == applied;
         let is_kept_out = other.net.links.has_conflict() && other.net.report.is_some();
         if !follows && !is_kept_out {
             return Some(format!("member {} neither follows nor says why", host.id));
@@ -119,7 +119,7 @@ pub(crate) fn check_no_false_alarm(env: &mut Env, hosts: &Hosts) {
         .collect::<Result<_, _>>()
         .expect("configurations are intact");
     for (process, own) in processes.iter().zip(&histories) {
-        let raft = process.node().raft();
+        let raft = process.replica().raft();
         let is_sole_voter = raft.latest_configuration().is_sole_voter(process.id);
         for other in &histories {
             let is_beyond = is_sole_voter && other.applied.index > raft.last().index;

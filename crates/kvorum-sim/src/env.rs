@@ -7,25 +7,24 @@ use std::fmt::Arguments;
 
 use bytes::Bytes;
 use kvorum_mvcc::watch::{WatchOutput, WatchRequest};
-use kvorum_node::peers::Links;
-use kvorum_node::{AdminError, AdminReply, AdminRequest, Input};
 use kvorum_raft::{Index, LogId, MemberId, Micros, Token};
+use kvorum_replica::peers::Links;
+use kvorum_replica::{AdminError, AdminReply, AdminRequest, Input};
+use kvorum_testkit::Random;
 
 use crate::bugs::Bug;
 use crate::clients::{Answer, Request};
 use crate::connections::{Call, Response};
 use crate::disaster::Step;
-use crate::incidents;
 use crate::lessees::LeaseTruth;
 use crate::marks::{Mark, Marks};
 use crate::network::{Frame, HostId, Network};
 use crate::profile::Profile;
 use crate::space::DiskPlan;
 use crate::trace::Trace;
-use crate::trials;
 use crate::truth::Truth;
 use crate::watchers::Connection;
-use kvorum_testkit::Random;
+use crate::{incidents, trials};
 
 /// Something that happens at a time.
 #[derive(Debug)]

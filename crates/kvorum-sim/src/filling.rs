@@ -11,8 +11,8 @@ mod keys;
 use std::collections::BTreeMap;
 
 use kvorum_model::{Command, Error, Revision};
-use kvorum_node::space::StoreSpace;
 use kvorum_raft::{MemberId, Micros};
+use kvorum_replica::space::StoreSpace;
 
 use self::keys::{FOLDERS, Keys, LEASE};
 use crate::clients::{Answer, Request};
@@ -316,9 +316,9 @@ impl Operator {
             let Some(process) = host.process_mut() else {
                 continue;
             };
-            let mut hindered = process.node().health().needed_hindered;
+            let mut hindered = process.replica().health().needed_hindered;
             hindered.retain(|peer| full.contains(peer));
-            process.replica.node.note_full_peers(hindered);
+            process.assembly.replica.note_full_peers(hindered);
             if space_of(process)
                 .stuck_since
                 .is_some_and(|since| env.now > since + STUCK_MAX)
@@ -388,7 +388,7 @@ fn restart(env: &mut Env, host: &mut Host) {
 }
 
 fn describe(process: &Process) -> String {
-    let raft = process.node().raft();
+    let raft = process.replica().raft();
     format!(
         "{}: leader {}, log to {}, applied {}, flushed {}; {}",
         process.id,

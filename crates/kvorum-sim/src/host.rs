@@ -5,10 +5,10 @@ use std::path::Path;
 
 use kvorum_model::{MemberRecord, Revision};
 use kvorum_mvcc::{FEATURE_LEVEL, StateMachine};
-use kvorum_node::Readiness;
-use kvorum_node::peers::{Hello, Links, PROTOCOL};
-use kvorum_node::recovery::{RecoveryError, assemble, assemble_damaged, founding_write, stored_base};
 use kvorum_raft::{Index, MemberId, Micros, Term};
+use kvorum_replica::Readiness;
+use kvorum_replica::peers::{Hello, Links, PROTOCOL};
+use kvorum_replica::recovery::{RecoveryError, assemble, assemble_damaged, founding_write, stored_base};
 use kvorum_wal::{SimDisk, VoteCopy, Wal, WalError, Write};
 
 use crate::bugs::Bug;
@@ -255,7 +255,7 @@ impl Host {
     pub(crate) fn describe(&self) -> String {
         let id = self.id;
         match &self.state {
-            State::Running(process) => format!("{id}: {:?}", process.node().raft().status()),
+            State::Running(process) => format!("{id}: {:?}", process.replica().raft().status()),
             State::Down(_) => format!("{id}: down"),
             State::Destroyed => format!("{id}: its disk is lost"),
             State::Removed => format!("{id}: removed"),
@@ -269,7 +269,8 @@ impl Host {
         };
         let revision = process.machine().reader().view().revision();
         let is_behind = revision < self.shown;
-        if process.node().readiness() == Readiness::CatchingUp && !env.has_bug(Bug::AnswersWhileCatchingUp) {
+        if process.replica().readiness() == Readiness::CatchingUp && !env.has_bug(Bug::AnswersWhileCatchingUp)
+        {
             if is_behind {
                 env.reach(Mark::CaughtUpAfterRestart);
             }
@@ -381,20 +382,20 @@ impl Host {
         let hard_state = recovered.hard_state;
         let options = self.options(env, boot);
         let now = self.clock.local(env.now);
-        let mut replica = match rot {
+        let mut assembly = match rot {
             Rot::Unreadable => assemble_damaged(options, wal, recovered, machine, now)?,
             _ => assemble(options, wal, recovered, machine, install, now)?,
         };
-        replica.node.run_as_level(feature_level);
-        replica.node.shorten_upgrade_wait(UPGRADE_WAIT);
+        assembly.replica.run_as_level(feature_level);
+        assembly.replica.shorten_upgrade_wait(UPGRADE_WAIT);
         // The worlds that show a planted bug take long to find, so they must not change with the rules for sleeping.
         if env.bug.is_some() || env.disks.is_some_and(|disks| disks.bug.is_some()) {
-            replica.node.stay_awake();
+            assembly.replica.stay_awake();
         }
-        if replica.node.raft().latest_configuration().is_joint() {
+        if assembly.replica.raft().latest_configuration().is_joint() {
             env.reach(Mark::JointRestarted);
         }
-        let last = replica.log.wal().stats().last_index;
+        let last = assembly.log.wal().stats().last_index;
         let on_disk = OnDisk {
             last,
             term: hard_state.term,
@@ -405,7 +406,7 @@ impl Host {
             (self.member, self.id),
             (self.lives, boot),
             self.clock,
-            replica,
+            assembly,
             disk,
             on_disk,
             links,
@@ -438,7 +439,7 @@ impl Host {
         format!("m{}", self.member)
     }
 
-    fn options(&self, env: &mut Env, boot: u64) -> kvorum_node::Options {
+    fn options(&self, env: &mut Env, boot: u64) -> kvorum_replica::Options {
         let profile = &env.profile;
         let limits = profile.limits;
         let raft = kvorum_raft::Options {
@@ -472,7 +473,7 @@ impl Host {
             ..MemberRecord::default()
         };
         let fresh_uuid = u128::from(env.random.next()) << 64 | u128::from(env.random.next()) | 1;
-        kvorum_node::Options {
+        kvorum_replica::Options {
             raft,
             record,
             fresh_uuid,
@@ -836,7 +837,7 @@ impl Host {
     /// The process gets no time from now on.
     pub(crate) fn pause(&mut self, env: &mut Env) {
         if let Some(process) = self.process_mut() {
-            let raft = process.node().raft();
+            let raft = process.replica().raft();
             process.slept_leading = raft.is_leader().then(|| raft.term());
             self.paused = true;
             env.note(format_args!("{} is paused", self.id));

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use kvorum_node::{AdminRequest, Input, PeerBody, PeerMessage, TermBody};
 use kvorum_raft::{MemberId, Micros, Term};
+use kvorum_replica::{AdminRequest, Input, PeerBody, PeerMessage, TermBody};
 
 use crate::env::{Env, Event};
 use crate::host::Host;
@@ -251,7 +251,7 @@ pub(crate) fn go_on(env: &mut Env, hosts: &mut BTreeMap<MemberId, Host>, step: S
             course.term = hosts[&leader]
                 .process()
                 .expect("a leader runs")
-                .node()
+                .replica()
                 .raft()
                 .term();
         }

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use kvorum_node::{Lane, PeerMessage};
 use kvorum_raft::Micros;
+use kvorum_replica::{Lane, PeerMessage};
 
 use crate::network::{Frame, HostId};
 use crate::profile::Profile;

@@ -4,7 +4,7 @@
 
 use kvorum_testkit::Random;
 
-/// Each field sets the option of that name in [`kvorum_raft::Options`] or [`kvorum_node::Options`].
+/// Each field sets the option of that name in [`kvorum_raft::Options`] or [`kvorum_replica::Options`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
     pub append_bytes_max: usize,

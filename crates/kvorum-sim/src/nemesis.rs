@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_model::MemberRecord;
-use kvorum_node::peers::{BootstrapRefusals, Responder};
-use kvorum_node::{AdminError, AdminReply, AdminRequest};
 use kvorum_raft::{Configuration, MemberId, Micros};
+use kvorum_replica::peers::{BootstrapRefusals, Responder};
+use kvorum_replica::{AdminError, AdminReply, AdminRequest};
 
 use crate::env::{Env, Event};
 use crate::host::Host;
@@ -52,15 +52,21 @@ pub(crate) struct Nemesis {
 
 /// The member that leads in the highest term, as far as anyone knows.
 pub(crate) fn leader(hosts: &Hosts) -> Option<MemberId> {
-    let leads = |host: &&Host| host.process().is_some_and(|process| process.node().is_leader());
-    let term = |host: &&Host| host.process().map_or(0, |process| process.node().raft().term());
+    let leads = |host: &&Host| {
+        host.process()
+            .is_some_and(|process| process.replica().is_leader())
+    };
+    let term = |host: &&Host| {
+        host.process()
+            .map_or(0, |process| process.replica().raft().term())
+    };
     hosts.values().filter(leads).max_by_key(term).map(|host| host.id)
 }
 
 /// The leader's configuration.
 pub(crate) fn configuration(hosts: &Hosts) -> Option<Configuration> {
     let process = hosts[&leader(hosts)?].process()?;
-    Some(process.node().raft().latest_configuration().clone())
+    Some(process.replica().raft().latest_configuration().clone())
 }
 
 fn running(hosts: &Hosts) -> Vec<MemberId> {
@@ -507,7 +513,7 @@ pub(crate) fn is_settled(hosts: &Hosts, configuration: &Configuration) -> bool {
     let agrees = |id: MemberId| {
         let process = hosts.get(&id).and_then(Host::process);
         process.is_some_and(|process| {
-            let raft = process.node().raft();
+            let raft = process.replica().raft();
             raft.latest_configuration() == configuration && raft.committed_configuration() == configuration
         })
     };
@@ -536,12 +542,12 @@ fn restore_backup(env: &mut Env, hosts: &mut Hosts, victim: MemberId, configurat
     let Some(process) = hosts[&victim].process() else {
         return false;
     };
-    let raft = process.node().raft();
+    let raft = process.replica().raft();
     let (last, following) = (raft.last(), (raft.leader(), raft.term()));
     let has_all = |id: MemberId| {
         hosts[&id].is_healthy()
             && hosts[&id].process().is_some_and(|process| {
-                let raft = process.node().raft();
+                let raft = process.replica().raft();
                 process.on_disk.last >= last.index
                     && raft.term_at(last.index) == Some(last.term)
                     && (raft.leader(), raft.term()) == following
@@ -564,7 +570,7 @@ fn restore_backup(env: &mut Env, hosts: &mut Hosts, victim: MemberId, configurat
 /// Whether a restart from the present disk of `host` may find it as the sole voter.
 fn may_lead_alone(host: &Host) -> bool {
     host.process().is_some_and(|process| {
-        let status = process.node().raft().status();
+        let status = process.replica().raft().status();
         status.committed.is_sole_voter(status.id) || status.latest.is_sole_voter(status.id)
     })
 }

@@ -9,13 +9,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use bytes::Bytes;
 use kvorum_model::{LogEntry, Origin, RangeRequest, SessionRef};
 use kvorum_mvcc::{FEATURE_LEVEL, MemView, ReadView, SnapshotReader, StateMachine};
-use kvorum_node::peers::Links;
-use kvorum_node::recovery::Replica;
-use kvorum_node::{
-    AdminError, AdminReply, AdminRequest, ApplyReport, Effect, Input, LeaseCall, Node, PeerBody, PeerMessage,
-    Proposal, ReadRequest, Staged, TermBody, WriteFailure,
-};
 use kvorum_raft::{AppendResult, Entry, Index, MemberId, MessageBody, Micros, Term, Token};
+use kvorum_replica::peers::Links;
+use kvorum_replica::recovery::Assembly;
+use kvorum_replica::{
+    AdminError, AdminReply, AdminRequest, ApplyReport, Effect, Input, LeaseCall, PeerBody, PeerMessage,
+    Proposal, ReadRequest, Replica, Staged, TermBody, WriteFailure,
+};
 use kvorum_wal::SimDisk;
 
 use crate::bugs::Bug;
@@ -110,7 +110,7 @@ pub(crate) struct Process {
     pub clock: LocalClock,
     /// The newest that its version of kvorum runs.
     pub feature_level: u32,
-    pub replica: Replica<SimDisk, SimStore>,
+    pub assembly: Assembly<SimDisk, SimStore>,
     pub disk: SimDisk,
     /// The install record of the store: set by an install, cleared when the log has followed.
     pub install: Option<(Index, Term)>,
@@ -171,13 +171,13 @@ impl Process {
         (id, host): (MemberId, HostId),
         (life, boot): (u64, u64),
         clock: LocalClock,
-        replica: Replica<SimDisk, SimStore>,
+        assembly: Assembly<SimDisk, SimStore>,
         disk: SimDisk,
         on_disk: OnDisk,
         links: Links,
     ) -> Process {
-        let joint = replica.node.raft().latest_configuration().is_joint();
-        let watching = Watching::new(replica.apply.machine().revision());
+        let joint = assembly.replica.raft().latest_configuration().is_joint();
+        let watching = Watching::new(assembly.apply.machine().revision());
         Process {
             id,
             host,
@@ -185,7 +185,7 @@ impl Process {
             boot,
             clock,
             feature_level: FEATURE_LEVEL,
-            replica,
+            assembly,
             disk,
             // The log is at the snapshot now, if it was not before: an older record has done its work.
             install: None,
@@ -227,12 +227,12 @@ impl Process {
         }
     }
 
-    pub(crate) fn node(&self) -> &Node {
-        &self.replica.node
+    pub(crate) fn replica(&self) -> &Replica {
+        &self.assembly.replica
     }
 
     pub(crate) fn machine(&self) -> &StateMachine<SimStore> {
-        self.replica.apply.machine()
+        self.assembly.apply.machine()
     }
 
     /// Lets something happen inside this process later.
@@ -249,7 +249,7 @@ impl Process {
 
     /// As in the server, a routine report wakes only a replica that waits for it.
     pub(crate) fn report_applied(&mut self, env: &mut Env, report: ApplyReport) {
-        if !report.is_routine() || self.node().awaits_applier() {
+        if !report.is_routine() || self.replica().awaits_applier() {
             self.wake(env);
         }
         self.mailbox.others.push(Input::Applied(report));
@@ -362,7 +362,7 @@ impl Process {
         self.run_at = None;
         for mut input in std::mem::take(&mut self.mailbox.others) {
             if let Input::Peer(message) = &mut input {
-                env.misread(message, self.node().raft().term());
+                env.misread(message, self.replica().raft().term());
             }
             self.step(env, input);
         }
@@ -378,10 +378,10 @@ impl Process {
             let writes = std::mem::take(&mut self.mailbox.writes);
             self.step(env, Input::Propose(writes));
         }
-        if self.clock.local(env.now) >= self.node().next_deadline() {
+        if self.clock.local(env.now) >= self.replica().next_deadline() {
             self.step(env, Input::Tick);
         }
-        if let Some(deletions) = self.replica.node.take_unmeasured() {
+        if let Some(deletions) = self.assembly.replica.take_unmeasured() {
             let measured = deletions.measure(&self.machine().reader().view());
             self.step(env, Input::Measured(measured));
         }
@@ -393,17 +393,17 @@ impl Process {
             }
         }
         self.follow_role(env);
-        let deadline = self.clock.world(self.node().next_deadline());
+        let deadline = self.clock.world(self.replica().next_deadline());
         self.wake_at(env, deadline.max(env.now + 50));
         None
     }
 
     fn step(&mut self, env: &mut Env, input: Input) {
         env.note(format_args!("{} « {}", self.id, Brief(&input)));
-        let (node, now) = (&mut self.replica.node, self.clock.local(env.now));
+        let (replica, now) = (&mut self.assembly.replica, self.clock.local(env.now));
         // Wall clocks differ, so some new leaders set the time of revisions back.
-        node.note_wall_clock(now, env.now / 1000 + self.id % 8 * 700);
-        node.step(now, input, &mut self.effects);
+        replica.note_wall_clock(now, env.now / 1000 + self.id % 8 * 700);
+        replica.step(now, input, &mut self.effects);
     }
 
     fn carry_out(&mut self, env: &mut Env, effect: Effect) -> Option<End> {
@@ -459,7 +459,7 @@ impl Process {
             Effect::Send(message) => self.send(env, &message),
             Effect::WritesFailed { seqs, why } => self.writes_failed(env, &seqs, why),
             Effect::ReadsReady(ids) => {
-                if !self.node().is_leader() {
+                if !self.replica().is_leader() {
                     env.reach(Mark::FollowerRead);
                 }
                 let delay = env.random.between(1, 100);
@@ -727,7 +727,7 @@ impl Process {
         match &message.body {
             PeerBody::Raft(core) if core.body == MessageBody::Removed => self.on_removal_notice(env, message),
             &PeerBody::Lag(lag) if env.has_bug_of(Trial::SlowDisk) => {
-                for from in self.node().raft().latest_configuration().members() {
+                for from in self.replica().raft().latest_configuration().members() {
                     let (to, body) = (self.id, PeerBody::Lag(lag));
                     self.push(env, Input::Peer(PeerMessage { from, to, body }));
                 }
@@ -738,7 +738,7 @@ impl Process {
 
     /// Looks at what the last step made of this member.
     fn follow_role(&mut self, env: &mut Env) {
-        let raft = self.replica.node.raft();
+        let raft = self.assembly.replica.raft();
         let (term, leading) = (raft.term(), raft.is_leader());
         if leading {
             env.note_leader(term);

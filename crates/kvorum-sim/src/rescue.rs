@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use kvorum_node::recovery::{is_removal_final, sole_voter_write};
 use kvorum_raft::{MemberId, Micros};
+use kvorum_replica::recovery::{is_removal_final, sole_voter_write};
 use kvorum_wal::disk::Fault as DiskFault;
 
 use crate::env::{Env, Event};
@@ -82,7 +82,7 @@ impl Rescue {
         let Some(process) = host.process().filter(|_| host.is_healthy() && host.is_alive()) else {
             return false;
         };
-        let raft = process.node().raft();
+        let raft = process.replica().raft();
         let mut unwritten = process.log.iter().chain(&process.log_taken);
         let is_durable =
             unwritten.all(|work| matches!(work, LogWork::Purge(_))) && !process.installs_waiting();
@@ -101,7 +101,7 @@ impl Rescue {
 fn force(env: &mut Env, host: &mut Host, is_interrupted: bool) {
     host.boot(env);
     let Some(process) = host.process_mut() else { return };
-    let raft = process.node().raft();
+    let raft = process.replica().raft();
     let configuration = raft.latest_configuration();
     let end = if configuration.is_joint() {
         "a joint configuration"
@@ -123,7 +123,7 @@ fn force(env: &mut Env, host: &mut Host, is_interrupted: bool) {
             .disk
             .fail_at(process.disk.ios() + env.random.between(1, 8), DiskFault::Crash);
     }
-    if let Err(error) = process.replica.log.wal().append(&[write])
+    if let Err(error) = process.assembly.log.wal().append(&[write])
         && !is_interrupted
     {
         env.fail(format!("member {} cannot be forced: {error}", process.id));

@@ -114,13 +114,13 @@ fn look_for_silence(env: &mut Env, hosts: &BTreeMap<HostId, Host>) {
 fn newest_configuration(hosts: &BTreeMap<MemberId, Host>) -> Option<Configuration> {
     let processes = hosts.values().filter_map(Host::process);
     // A change that is not committed is in force, too.
-    let newest = processes.max_by_key(|process| process.node().raft().last());
-    nemesis::configuration(hosts).or_else(|| Some(newest?.node().raft().latest_configuration().clone()))
+    let newest = processes.max_by_key(|process| process.replica().raft().last());
+    nemesis::configuration(hosts).or_else(|| Some(newest?.replica().raft().latest_configuration().clone()))
 }
 
 pub(crate) fn is_served(hosts: &BTreeMap<MemberId, Host>) -> bool {
     let commits = |process: &Process| {
-        let raft = process.node().raft();
+        let raft = process.replica().raft();
         let status = raft.status();
         raft.term_at(raft.commit()) == Some(raft.term())
             && status.has_quorum_contact

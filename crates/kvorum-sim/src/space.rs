@@ -1,4 +1,4 @@
-//! Runs the server's [rules for disk space](kvorum_node::space) in a process whose store has files.
+//! Runs the server's [rules for disk space](kvorum_replica::space) in a process whose store has files.
 //!
 //! A world has one thread, so its time stands still while an applier waits within an entry. The store works meanwhile, and another
 //! program may give its space back. If neither helps, the applier stays stuck until its process is killed.
@@ -7,9 +7,9 @@ use std::cell::Cell;
 
 use kvorum_model::Command;
 use kvorum_mvcc::Store;
-use kvorum_node::Input;
-use kvorum_node::space::{Disks, FullParts, Part, QuotaMeter, Reserve, SpaceKeeper, StoreSpace};
 use kvorum_raft::Micros;
+use kvorum_replica::Input;
+use kvorum_replica::space::{Disks, FullParts, Part, QuotaMeter, Reserve, SpaceKeeper, StoreSpace};
 
 use crate::env::{Env, ProcessEvent};
 use crate::filling::SpaceBug;
@@ -158,7 +158,7 @@ impl Process {
     /// Maintains a store with files after entries of `entry_bytes`, and tells the replica how the disk stands.
     pub(crate) fn keep_space(&mut self, env: &mut Env, entry_bytes: usize) {
         let Some(space) = &mut self.space else { return };
-        let machine = self.replica.apply.machine_mut();
+        let machine = self.assembly.apply.machine_mut();
         let now_ms = self.clock.local(env.now) / 1000;
         if space.stuck_since.is_none() {
             space.keeper.note_applied(entry_bytes);
@@ -174,7 +174,7 @@ impl Process {
                 space.disks.volume.free_bytes()
             ));
             if !env.has_space_bug(SpaceBug::DeletionsUnchecked) {
-                self.replica.node.note_room(room);
+                self.assembly.replica.note_room(room);
             }
         }
         self.report_full_parts(env);
@@ -187,7 +187,7 @@ impl Process {
             .disks
             .report(Part::Claimed, self.log_exhausted && !self.log_taken.is_empty());
         let full = space.disks.full_parts();
-        self.replica.node.note_writable(full.is_writable());
+        self.assembly.replica.note_writable(full.is_writable());
         if std::mem::replace(&mut space.is_full, full.any()) != full.any() {
             self.push(
                 env,
@@ -205,7 +205,7 @@ impl Process {
                 .disks
                 .reserve
                 .get()
-                .floor_of(&self.replica.log.wal().stats());
+                .floor_of(&self.assembly.log.wal().stats());
             space
                 .disks
                 .volume
@@ -224,7 +224,7 @@ impl Process {
         // The log must not grow into the reserve, and gives a spare segment back if the store lacks its part.
         let free_bytes = space.disks.volume.free_bytes();
         let store_bytes = self.machine().store().disk_bytes();
-        self.replica.node.note_space(
+        self.assembly.replica.note_space(
             free_bytes.saturating_sub(space.disks.reserve.get().bytes),
             store_bytes,
         );
@@ -234,7 +234,7 @@ impl Process {
                 .disks
                 .reserve
                 .get()
-                .reclaim_from(self.replica.log.wal(), free_bytes);
+                .reclaim_from(self.assembly.log.wal(), free_bytes);
             env.must(released.map_err(|error| format!("member {}: the log fails: {error}", self.id)));
             // An exhausted log is already being retried.
             if !self.log_exhausted {
@@ -247,7 +247,7 @@ impl Process {
         self.machine().store().work(&mut env.random);
         self.keep_space(env, 0);
         if self.machine().flushed() > flushed && !self.apply_busy {
-            self.push(env, Input::Applied(self.replica.apply.progress()));
+            self.push(env, Input::Applied(self.assembly.apply.progress()));
         }
     }
 }

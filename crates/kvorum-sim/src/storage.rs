@@ -5,8 +5,8 @@ use std::collections::VecDeque;
 
 use kvorum_model::LogEntry;
 use kvorum_mvcc::{Options, RevisionEvents, Wanted};
-use kvorum_node::{Applications, Input, QueuedWork, Staged, newest_purge};
 use kvorum_raft::{Entry, EntryKind, Index, LogId, MemberId, Micros, Persist, SnapshotMeta};
+use kvorum_replica::{Applications, Input, QueuedWork, Staged, newest_purge};
 use kvorum_wal::{Space, WalError};
 
 use crate::bugs::Bug;
@@ -116,7 +116,7 @@ impl Process {
                 LogWork::Purge(meta) => {
                     result = self.write_log(env, &mut persists, paid_syncs);
                     if result.is_ok() {
-                        result = self.replica.log.purge(&meta);
+                        result = self.assembly.log.purge(&meta);
                     } else {
                         self.log_taken.push_front(LogWork::Purge(meta));
                     }
@@ -194,12 +194,12 @@ impl Process {
         }
         let hard_state = persists.iter().rev().find_map(|persist| persist.hard_state);
         let commit_mark = persists.back().map_or(0, |persist| persist.commit_mark);
-        let seq = self.replica.log.write(persists)?;
+        let seq = self.assembly.log.write(persists)?;
         self.durable_commit = self.durable_commit.max(commit_mark);
         if let Some(hard_state) = hard_state {
             (self.on_disk.term, self.on_disk.vote) = (hard_state.term, hard_state.vote);
         }
-        self.on_disk.last = self.replica.log.wal().stats().last_index;
+        self.on_disk.last = self.assembly.log.wal().stats().last_index;
         if !env.has_bug(Bug::PersistedTooEarly) {
             let persisted = Input::Persisted(seq);
             match self.unpaid_time(env, paid_syncs) {
@@ -212,7 +212,7 @@ impl Process {
 
     /// Tells the replica when claiming space ahead begins to fail, and when it works again.
     pub(crate) fn follow_space(&mut self, env: &mut Env) {
-        let exhausted = self.replica.log.wal().space() == Space::Exhausted;
+        let exhausted = self.assembly.log.wal().space() == Space::Exhausted;
         if exhausted != self.log_exhausted {
             self.log_exhausted = exhausted;
             self.tell_space(env);
@@ -240,7 +240,7 @@ impl Process {
         }
         if !self.log_busy && self.log_exhausted {
             self.limit_log();
-            match self.replica.log.wal().retry_claim() {
+            match self.assembly.log.wal().retry_claim() {
                 Ok(_) => self.follow_space(env),
                 Err(error) if self.excused => {
                     env.note(format_args!("{} cannot claim space: {error}", self.id));
@@ -259,7 +259,7 @@ impl Process {
         }
         self.limit_log();
         if let Some(base) = newest_purge(self.log_taken.iter().chain(&self.log).map(LogWork::queued))
-            && let Err(error) = self.replica.log.purge(base)
+            && let Err(error) = self.assembly.log.purge(base)
         {
             env.fail(format!("member {}: the log fails: {error}", self.id));
         }
@@ -281,7 +281,7 @@ impl Process {
         let io = self.disk.ios() + env.random.between(1, 3);
         self.disk.fail_at(io, kvorum_wal::disk::Fault::Crash);
         // Its result is of no interest: nobody is left to hear of it.
-        let written = self.replica.log.write(&mut persists).is_ok();
+        let written = self.assembly.log.write(&mut persists).is_ok();
         env.note(format_args!(
             "{} dies writing its log, {}",
             self.id,
@@ -291,7 +291,7 @@ impl Process {
 
     pub(crate) fn fetch_done(&mut self, env: &mut Env, id: u64, from: Index, to: Index, bytes_max: usize) {
         self.slow_fetches.remove(&id);
-        let entries = self.replica.log.reader().fetch(from, to, bytes_max);
+        let entries = self.assembly.log.reader().fetch(from, to, bytes_max);
         if entries.as_ref().is_err_and(WalError::is_damage) && env.has_bug_of(Trial::UnreadableEntry) {
             return self.push(env, Input::PersistFailed);
         }
@@ -363,7 +363,7 @@ impl Process {
                     .take_if(|install| *install == (last.index, last.term));
             }
             ApplyWork::Housekeep { time_ms } => {
-                let found = self.replica.apply.housekeeping(time_ms);
+                let found = self.assembly.apply.housekeeping(time_ms);
                 self.push(env, Input::Housekeeping(found));
             }
         }
@@ -373,13 +373,13 @@ impl Process {
 
     /// Opens the views whose index is reached.
     fn build_wanted(&mut self, env: &mut Env) {
-        let applied = self.replica.apply.applied().index;
+        let applied = self.assembly.apply.applied().index;
         let reached: Vec<_> = self
             .wanted
             .extract_if(.., |(_, at_least)| *at_least <= applied)
             .collect();
         for (peer, _) in reached {
-            match self.replica.apply.snapshot_meta() {
+            match self.assembly.apply.snapshot_meta() {
                 Ok(meta) => {
                     let view = self.machine().snapshot();
                     self.views.insert(peer, view);
@@ -414,7 +414,7 @@ impl Process {
             }
         }
         // Members differ in this, and must still reach the same digests.
-        self.replica
+        self.assembly
             .apply
             .machine_mut()
             .set_reads_previous(self.id.is_multiple_of(2));
@@ -422,12 +422,12 @@ impl Process {
         let is_limited = self.feature_level == kvorum_mvcc::FEATURE_LEVEL;
         if is_limited && !env.has_bug(Bug::ApplierUnlimited) {
             let limit = kvorum_mvcc::MemoryLimit::new(self.id, self.boot, crate::memory::APPLIER_BYTES);
-            self.replica.apply.machine_mut().limit_memory(limit);
+            self.assembly.apply.machine_mut().limit_memory(limit);
         }
         let entry_bytes = entries.iter().map(|entry| entry.data.len()).sum();
         let now_ms = self.clock.local(env.now) / 1000;
         let applied = self
-            .replica
+            .assembly
             .apply
             .apply_waiting(entries, &mut |store, needed_bytes| {
                 self.space
@@ -462,7 +462,7 @@ impl Process {
             let check = crate::memory::check_applier(&env.profile, entry_bytes, &replies, &events);
             env.must(check.map_err(|why| format!("member {}: {why}", self.id)));
         }
-        for unread in self.replica.apply.machine_mut().take_unread() {
+        for unread in self.assembly.apply.machine_mut().take_unread() {
             match unread.read(&|_| usize::MAX) {
                 Ok(applied) => replies.push(applied),
                 Err(error) => env.fail(format!("member {} cannot read an answer: {error}", self.id)),
@@ -505,7 +505,7 @@ impl Process {
             self.keep_space(env, entry_bytes);
         } else {
             let now_ms = self.clock.local(env.now) / 1000;
-            match self.replica.apply.machine_mut().maintenance(now_ms) {
+            match self.assembly.apply.machine_mut().maintenance(now_ms) {
                 Ok(done) if done.removed > 0 => env.reach(Mark::HistoryRemoved),
                 Ok(_) => {}
                 Err(error) => env.fail(format!("member {}: maintenance fails: {error}", self.id)),
@@ -554,7 +554,7 @@ impl Process {
         env.reach(Mark::SnapshotInstalled);
         env.note_install(self.id);
         self.rot = Rot::Sound;
-        let report = self.replica.apply.install(machine);
+        let report = self.assembly.apply.install(machine);
         self.install = (!env.has_bug(Bug::InstallRecordLost)).then_some((meta.last.index, meta.last.term));
         self.note_state(env);
         self.watch_installed(env);

@@ -7,7 +7,7 @@ mod files;
 use std::sync::{Mutex, MutexGuard};
 
 use bytes::Bytes;
-use kvorum_node::space::StoreSpace;
+use kvorum_replica::space::StoreSpace;
 use kvorum_store::history::{Expired, Horizon};
 use kvorum_store::lsm::{Footprint, Upkeep};
 use kvorum_store::{Batch, MemStore, MemView, Store, StoreError};

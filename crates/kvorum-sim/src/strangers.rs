@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use kvorum_node::peers::{Hello, Links, PATIENCE, PROTOCOL};
 use kvorum_raft::MemberId;
+use kvorum_replica::peers::{Hello, Links, PATIENCE, PROTOCOL};
 
 use crate::connections::{Call, Response};
 use crate::env::{Env, Event};

@@ -4,9 +4,9 @@
 
 use bytes::{Bytes, BytesMut};
 use kvorum_mvcc::{MemView, SnapshotError, SnapshotReader, SnapshotSink, Store, StoreError, Terms};
-use kvorum_node::peers::Tries;
-use kvorum_node::{Input, PeerBody, PeerMessage};
 use kvorum_raft::{LogId, MemberId, Message, MessageBody};
+use kvorum_replica::peers::Tries;
+use kvorum_replica::{Input, PeerBody, PeerMessage};
 
 use crate::bugs::Bug;
 use crate::damage::{REBUILD_TERM, Rot};
@@ -115,7 +115,7 @@ impl Process {
             let free_bytes = if self.log_exhausted { 0 } else { 1 << 30 };
             // These stores are so small that their size says little about the time of a transfer.
             let store_bytes = self.machine().store().disk_bytes().max(64 << 10);
-            self.replica.node.note_space(free_bytes, store_bytes);
+            self.assembly.replica.note_space(free_bytes, store_bytes);
         }
     }
 
@@ -129,7 +129,7 @@ impl Process {
 
     /// A leader's transfers end with its term, and without a report (SN1).
     fn end_obsolete_transfers(&mut self) {
-        let term = self.node().raft().term();
+        let term = self.replica().raft().term();
         self.outgoing.retain(|out| out.is_rebuild() || out.name.1 == term);
     }
 
@@ -248,7 +248,9 @@ impl Process {
         if self.outgoing[at].ending {
             return self.transfer_ended(env, at, true);
         }
-        self.replica.node.note_snapshot_progress(self.outgoing[at].peer);
+        self.assembly
+            .replica
+            .note_snapshot_progress(self.outgoing[at].peer);
         self.outgoing[at].number = next;
         self.send_piece(env, stream);
     }

@@ -187,7 +187,7 @@ pub(crate) fn go_on(env: &mut Env, hosts: &mut BTreeMap<MemberId, Host>, step: S
             running.installed = 0;
             if running.trial.rots_a_log() {
                 for process in hosts.values_mut().filter_map(Host::process_mut) {
-                    process.replica.node.keep_log(0);
+                    process.assembly.replica.keep_log(0);
                 }
             }
             fall_sick(

@@ -11,8 +11,8 @@
 use std::collections::BTreeMap;
 
 use kvorum_model::{LogEntry, SessionRef};
-use kvorum_node::Node;
 use kvorum_raft::{Entry, EntryKind, Index, MemberId, Term};
+use kvorum_replica::Replica;
 
 use crate::env::Env;
 
@@ -97,7 +97,7 @@ impl Truth {
     pub(crate) fn applies_once(&mut self, entry: &Entry) -> Result<(), String> {
         let origin = LogEntry::peek_origin(&entry.data).ok();
         let Some(origin) =
-            origin.filter(|origin| entry.kind == EntryKind::Command && origin.seq & Node::INTERNAL == 0)
+            origin.filter(|origin| entry.kind == EntryKind::Command && origin.seq & Replica::INTERNAL == 0)
         else {
             return Ok(());
         };

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use kvorum_node::space::Scale;
+use kvorum_replica::space::Scale;
 use kvorum_wal::SimDisk;
 
 /// One KiB stands for one MiB, in the rules for disk space and in the store's files.

@@ -10,9 +10,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use kvorum_check::{Evidence, FinalState, History, KeyRange, Limits, Op, OpId, Outcome, Reply};
-use kvorum_node::Readiness;
-use kvorum_node::Upgrade;
 use kvorum_raft::{MemberId, Micros};
+use kvorum_replica::{Readiness, Upgrade};
+use kvorum_testkit::Random;
 
 use crate::availability::{self, Outage};
 use crate::bugs::Bug;
@@ -36,7 +36,6 @@ use crate::space::DiskPlan;
 use crate::trace::Trace;
 use crate::trials::{self, Running};
 use crate::watchers::Watcher;
-use kvorum_testkit::Random;
 
 /// Within this time after the last fault all members must agree, and have served the last requests. Slow worlds get more.
 pub const CONVERGENCE_MAX: Micros = 60_000_000;
@@ -687,7 +686,7 @@ impl World {
             return Some("nobody leads".into());
         };
         let process = self.hosts[&leader].process().expect("a leader runs");
-        let (raft, machine) = (process.node().raft(), process.machine());
+        let (raft, machine) = (process.replica().raft(), process.machine());
         let leases = machine.leases().len();
         if leases > 0 {
             return Some(format!("{leases} leases have not run out"));
@@ -712,12 +711,12 @@ impl World {
             let state = (
                 process.machine().applied(),
                 process.machine().digest(),
-                process.node().leader(),
+                process.replica().leader(),
             );
             if process.rot != Rot::Sound {
                 return Some(format!("the store of member {id} is damaged"));
             }
-            if process.node().readiness() != Readiness::Ready {
+            if process.replica().readiness() != Readiness::Ready {
                 return Some(format!("member {id} has not caught up after its start"));
             }
             let same = state == (machine.applied(), machine.digest(), leader);
@@ -735,7 +734,7 @@ impl World {
     /// (FW4), and a leader whose disk falls behind hands over (TR4).
     fn interruptions(&self) -> u64 {
         let processes = self.hosts.values().filter_map(Host::process);
-        let handovers = processes.map(|process| process.node().health().slow_handovers);
+        let handovers = processes.map(|process| process.replica().health().slow_handovers);
         self.env.marks.count(Mark::SnapshotInstalled) + handovers.sum::<u64>()
     }
 

@@ -4,10 +4,10 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use kvorum_model::{Alarm, LogEntry};
-use kvorum_node::NodeStatus;
 use kvorum_proto::kvorum::v1 as pb;
 use kvorum_proto::kvorum::v1::event::Kind;
 use kvorum_raft::{EntryKind, Persist};
+use kvorum_replica::ReplicaStatus;
 
 use super::durations::Durations;
 use super::now_ms;
@@ -65,7 +65,7 @@ impl Journal {
         push(&mut self.events, EVENTS_MAX, event);
     }
 
-    pub fn note_status(&mut self, status: &NodeStatus, now_ms: u64) {
+    pub fn note_status(&mut self, status: &ReplicaStatus, now_ms: u64) {
         let leader = (status.leader != 0).then_some((status.term, status.leader));
         match (std::mem::replace(&mut self.leader, leader), leader) {
             (Some(lost), None) => self.add_event(now_ms, Kind::LeaderLost, lost, ""),

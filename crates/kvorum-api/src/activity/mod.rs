@@ -15,10 +15,10 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use kvorum_node::NodeStatus;
 use kvorum_port::Traffic;
 use kvorum_proto::kvorum::v1 as pb;
 use kvorum_raft::Persist;
+use kvorum_replica::ReplicaStatus;
 
 use self::journal::Journal;
 use self::slow::{Slow, Stall};
@@ -84,7 +84,7 @@ impl Default for Activity {
 
 impl Activity {
     /// Notes the replica's status, each time that it is published.
-    pub fn note_status(&self, status: &NodeStatus) {
+    pub fn note_status(&self, status: &ReplicaStatus) {
         lock(&self.slow).note_leader(status.leader != 0, Instant::now());
         lock(&self.journal).note_status(status, now_ms());
     }

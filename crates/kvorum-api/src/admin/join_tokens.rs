@@ -1,18 +1,18 @@
 //! Handles administrators' requests to create, list and delete join tokens.
 
 use kvorum_model::{Command, Error, Reply, limits};
+use kvorum_options::join_token::{JoinToken, hash_of};
 use kvorum_proto::kvorum::v1 as pb;
 use kvorum_proto::{Outcome, refused};
 use tonic::Status;
 
 use crate::audit::Subject;
 use crate::context::Context;
-use crate::core::Core;
 use crate::errors::unexpected_reply;
-use kvorum_options::join_token::{JoinToken, hash_of};
+use crate::member::MemberApi;
 
-/// Callers must check [`Core::require_admin`] first.
-impl Core {
+/// Callers must check [`MemberApi::require_admin`] first.
+impl MemberApi {
     /// Creates a join token that expires after `valid_ms` milliseconds.
     pub async fn create_join_token(&self, context: &Context, valid_ms: u64) -> Result<JoinToken, Status> {
         if !(1..=limits::JOIN_TOKEN_MS_MAX).contains(&valid_ms) {

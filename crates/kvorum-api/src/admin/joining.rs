@@ -11,20 +11,20 @@ use std::time::{Duration, Instant};
 
 use kvorum_model::MemberRecord;
 use kvorum_model::shell::word;
-use kvorum_node::peers::announcing;
-use kvorum_node::{AdminError, AdminReply, AdminRequest, NodeStatus};
+use kvorum_options::join_token::JoinToken;
+use kvorum_options::{Address, check_name};
 use kvorum_proto::Outcome;
 use kvorum_proto::kvorum::v1::{JoinRequest, JoinResponse};
+use kvorum_replica::peers::announcing;
+use kvorum_replica::{AdminError, AdminReply, AdminRequest, ReplicaStatus};
 use tonic::{Code, Status};
 
 use crate::audit::Subject;
 use crate::context::Context;
-use crate::core::Core;
-use crate::core::member_list::{joined, members};
 use crate::errors::unexpected_reply;
+use crate::member::MemberApi;
+use crate::member::member_list::{joined, members};
 use crate::replica::handle::ReplicaHandle;
-use kvorum_options::join_token::JoinToken;
-use kvorum_options::{Address, check_name};
 
 /// Pause before a join request is retried.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -34,49 +34,49 @@ const PUBLISH_POLL: Duration = Duration::from_millis(5);
 const ADDRESSES_MAX: usize = 8;
 
 /// Handles a client's join request that has no token. A follower forwards the request to the leader.
-pub async fn join(core: &Core, context: &Context, request: JoinRequest) -> Result<JoinResponse, Status> {
+pub async fn join(api: &MemberApi, context: &Context, request: JoinRequest) -> Result<JoinResponse, Status> {
     let deadline = context.deadline;
     context.audit.administers(Subject::Member(0, &request.name));
-    if !core.options.surfaces.open_join {
+    if !api.options.compat.open_join {
         return Err(not_applied(Status::permission_denied(format!(
             "kvorum: members cannot join by themselves here; add the new member with `{}`, or start this server \
              with --open-join",
             announcing(&request.name, &request.peer_addresses)
         ))));
     }
-    register_member(core, request, deadline).await
+    register_member(api, request, deadline).await
 }
 
 /// Handles a client's join request that has a token. A follower forwards the request to the leader.
 pub async fn join_with_token(
-    core: &Core,
+    api: &MemberApi,
     context: &Context,
     request: JoinRequest,
 ) -> Result<JoinResponse, Status> {
     context.audit.administers(Subject::Member(0, &request.name));
-    let token = token_of(&core.handle, &request.token).map_err(not_applied)?;
+    let token = token_of(&api.handle, &request.token).map_err(not_applied)?;
     context.audit.administers(Subject::JoinToken(token.id));
     // Refuse the request unless all members support join tokens. Otherwise, a leader of an older version could add the
     // member without checking the token.
-    core.require_join_tokens(context).await?;
-    register_member(core, request, context.deadline).await
+    api.require_join_tokens(context).await?;
+    register_member(api, request, context.deadline).await
 }
 
 async fn register_member(
-    core: &Core,
+    api: &MemberApi,
     request: JoinRequest,
     deadline: Instant,
 ) -> Result<JoinResponse, Status> {
     // Validate the request before forwarding it.
     record_of(&request).map_err(not_applied)?;
     loop {
-        let (own, leader) = (core.handle.identity().member_id, core.handle.leader());
+        let (own, leader) = (api.handle.identity().member_id, api.handle.leader());
         let result = if leader == own {
-            at_leader(&core.handle, &request, deadline).await
+            at_leader(&api.handle, &request, deadline).await
         } else if leader == 0 {
             Err(not_applied(Status::unavailable("etcdserver: no leader")))
         } else {
-            forward(core, leader, request.clone(), deadline).await
+            forward(api, leader, request.clone(), deadline).await
         };
         match result {
             Err(status) if status.code() == Code::Unavailable && Instant::now() + PAUSE < deadline => {
@@ -89,18 +89,18 @@ async fn register_member(
 
 /// Waits for as long as `leader` leads, because a slow disk or link can take most of the time until `deadline`.
 async fn forward(
-    core: &Core,
+    api: &MemberApi,
     leader: u64,
     request: JoinRequest,
     deadline: Instant,
 ) -> Result<JoinResponse, Status> {
     let is_over = async {
-        while core.handle.leader() == leader && Instant::now() + PAUSE < deadline {
+        while api.handle.leader() == leader && Instant::now() + PAUSE < deadline {
             tokio::time::sleep(PAUSE).await;
         }
     };
     tokio::select! {
-        result = core.peers.forward_join(leader, request) => result.map_err(super::operations::of_forwarded),
+        result = api.peers.forward_join(leader, request) => result.map_err(super::operations::of_forwarded),
         () = is_over => Err(Outcome::Unknown.mark(Status::unavailable("etcdserver: request timed out"))),
     }
 }
@@ -139,7 +139,7 @@ pub async fn at_leader(
     };
     // A member enters the Raft configuration when the log entry is appended, but gets a member record only when the
     // entry is applied. Wait for both.
-    let is_shown = |status: &NodeStatus| {
+    let is_shown = |status: &ReplicaStatus| {
         let ids = status.configuration.members();
         ids.contains(&id) && ids.iter().all(|id| status.cluster.members.contains_key(id))
     };

@@ -12,20 +12,20 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use kvorum_model::shell::word;
 use kvorum_model::{Command, MemberRecord};
 use kvorum_mvcc::ClusterState;
-use kvorum_node::{AdminError, AdminReply, AdminRequest, NodeStatus};
+pub use kvorum_options::Quota;
 use kvorum_proto::kvorum::v1::peer_change_request::Change;
 use kvorum_proto::kvorum::v1::{Member, MemberReplacement, PeerChangeRequest, PeerChangeResponse, Suffrage};
 use kvorum_proto::{EtcdError, Outcome};
 use kvorum_raft::Configuration;
+use kvorum_replica::{AdminError, AdminReply, AdminRequest, ReplicaStatus};
 use tonic::{Code, Status};
 
 use crate::admin::etcd_ids::etcd_member_id;
 use crate::context::Context;
-use crate::core::Core;
-pub use crate::core::Defragment;
+pub use crate::member::Defragment;
+use crate::member::MemberApi;
 use crate::names::member_name;
 use crate::replica::handle::ReplicaHandle;
-pub use kvorum_options::Quota;
 
 /// How long a membership change waits for a leader. Also the timeout of the read barrier before the change.
 pub const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -61,7 +61,7 @@ impl MemberIds {
     }
 }
 
-impl Core {
+impl MemberApi {
     /// The source of IDs for added members.
     pub fn member_ids(&self) -> MemberIds {
         match self.options.etcd.identity {
@@ -125,22 +125,26 @@ impl Core {
 }
 
 /// Changes the membership. A follower forwards the request to the leader. Returns the ID of the added member, if any.
-pub async fn change(core: &Core, request: AdminRequest, deadline: Instant) -> Result<Option<u64>, Status> {
+pub async fn change(
+    api: &MemberApi,
+    request: AdminRequest,
+    deadline: Instant,
+) -> Result<Option<u64>, Status> {
     let retry_until = deadline.min(Instant::now() + LEADER_TIMEOUT);
     loop {
-        let (own, leader) = (core.handle.identity().member_id, core.handle.leader());
+        let (own, leader) = (api.handle.identity().member_id, api.handle.leader());
         let may_wait = may_retry(deadline);
         if leader == 0 && Instant::now() + PAUSE < retry_until {
             tokio::time::sleep(PAUSE).await;
             continue;
         }
         if leader == own || leader == 0 {
-            return at_leader(&core.handle, request, deadline)
+            return at_leader(&api.handle, request, deadline)
                 .await
-                .map_err(|error| refusal(&core.handle.status(), &error));
+                .map_err(|error| refusal(&api.handle.status(), &error));
         }
         let left = deadline.saturating_duration_since(Instant::now());
-        let forwarded = core.peers.forward_change(leader, encode(&request, left)?);
+        let forwarded = api.peers.forward_change(leader, encode(&request, left)?);
         match tokio::time::timeout(left, forwarded).await {
             Ok(Ok(answer)) => return Ok((answer.added != 0).then_some(answer.added)),
             // Leadership has moved. Retry after a pause, when the new leader should be known.
@@ -148,7 +152,7 @@ pub async fn change(core: &Core, request: AdminRequest, deadline: Instant) -> Re
             Ok(Err(status)) => {
                 let status = of_forwarded(status);
                 let is_unknown = Outcome::of(&status) == Some(Outcome::Unknown);
-                return match is_unknown && is_removal_done(core, &request, deadline).await {
+                return match is_unknown && is_removal_done(api, &request, deadline).await {
                     true => Ok(None),
                     false => Err(status),
                 };
@@ -174,7 +178,7 @@ pub(crate) fn of_forwarded(status: Status) -> Status {
 }
 
 /// Whether a request removes a member that is now gone. A leader that removes itself may end before its answer has left.
-async fn is_removal_done(core: &Core, request: &AdminRequest, deadline: Instant) -> bool {
+async fn is_removal_done(api: &MemberApi, request: &AdminRequest, deadline: Instant) -> bool {
     let request = match request {
         AdminRequest::Checked { request, .. } => &**request,
         request => request,
@@ -184,7 +188,7 @@ async fn is_removal_done(core: &Core, request: &AdminRequest, deadline: Instant)
     };
     let deadline = deadline.min(Instant::now() + LEADER_TIMEOUT);
     // The member's record goes one entry before its vote does, so only the configuration can tell.
-    core.handle.read_barrier(deadline).await.is_ok() && core.membership().0.removed.contains(id)
+    api.handle.read_barrier(deadline).await.is_ok() && api.membership().0.removed.contains(id)
 }
 
 fn is_not_leader(status: &Status) -> bool {
@@ -318,7 +322,7 @@ fn decode(request: PeerChangeRequest) -> Result<AdminRequest, Status> {
 }
 
 /// Converts an error to a gRPC status, with etcd's text if etcd has the same error.
-pub(crate) fn refusal(status: &NodeStatus, error: &AdminError) -> Status {
+pub(crate) fn refusal(status: &ReplicaStatus, error: &AdminError) -> Status {
     use AdminError::*;
     use Outcome::{NotApplied, Unknown as Unclear};
     let precondition = |text: &str| (Status::failed_precondition(text), NotApplied);
@@ -361,12 +365,12 @@ pub(crate) fn refusal(status: &NodeStatus, error: &AdminError) -> Status {
     outcome.mark(status)
 }
 
-fn name(status: &NodeStatus, id: u64) -> String {
+fn name(status: &ReplicaStatus, id: u64) -> String {
     member_name(status, &BTreeMap::new(), id)
 }
 
 /// The "not leader" error text, with the leader's name and client URLs.
-fn not_leader(status: &NodeStatus, leader: u64) -> String {
+fn not_leader(status: &ReplicaStatus, leader: u64) -> String {
     match status.cluster.members.get(&leader) {
         Some(record) => {
             let urls = record.client_urls.join(", ");

@@ -9,7 +9,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use kvorum_model::{
     Access, Alarm, AuthCommand, Command, CompareTarget, KeyRange, RequestOp, Setting, TxnRequest,
 };
-use kvorum_node::AdminRequest;
+use kvorum_replica::AdminRequest;
 use serde::Serialize;
 
 use crate::time::rfc_3339;
@@ -133,7 +133,7 @@ pub(super) fn text(bytes: &[u8]) -> String {
     text
 }
 
-/// The keys, users or other objects that a request reads or changes, as reported by [`crate::core::access`].
+/// The keys, users or other objects that a request reads or changes, as reported by [`crate::member::access`].
 #[derive(Clone, Copy, Debug)]
 pub enum Subject<'a> {
     /// No particular object.

@@ -1,7 +1,7 @@
 //! The audit record of one request, from its arrival to its answer.
 //!
 //! [`Routes`](crate::grpc::routes::Routes) creates a [`RequestAudit`] for each request, and completes the record when the
-//! response is ready. In between, [`crate::core::access`] and [`Core::write`](crate::core::Core) add the user, the
+//! response is ready. In between, [`crate::member::access`] and [`MemberApi::write`](crate::member::MemberApi) add the user, the
 //! accessed objects and any error. The individual APIs therefore need no audit code.
 //!
 //! A request normally produces one line, written when the response is ready. There are three exceptions:

@@ -7,8 +7,8 @@ use kvorum_port::http::Phase;
 use tonic::{Request, Status};
 
 use crate::context::timeout_of;
-use crate::core::Core;
 use crate::errors::Cause;
+use crate::member::MemberApi;
 
 /// How long a caller is willing to wait.
 #[derive(Clone, Copy, Debug)]
@@ -27,8 +27,8 @@ impl Patience {
     }
 
     /// Awaits `work`. Fails if the caller's deadline passes or this member stops first.
-    pub async fn wait_for<T>(self, core: &Core, work: impl Future<Output = T>) -> Result<T, Status> {
-        let mut phase = core.phase.clone();
+    pub async fn wait_for<T>(self, api: &MemberApi, work: impl Future<Output = T>) -> Result<T, Status> {
+        let mut phase = api.phase.clone();
         let late = async {
             match self.deadline {
                 Some(deadline) => tokio::time::sleep_until(deadline.into()).await,

@@ -9,7 +9,7 @@
 
 use std::time::{Duration, Instant};
 
-use kvorum_node::Readiness;
+use kvorum_replica::Readiness;
 use tonic::{Code, Status};
 
 use crate::errors::Cause;

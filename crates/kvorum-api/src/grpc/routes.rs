@@ -12,11 +12,10 @@ use std::sync::{Arc, OnceLock};
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, Request, Response};
 use hyper::body::Incoming;
-use kvorum_node::Readiness;
-use kvorum_port::ClientAddress;
-use kvorum_port::plain;
+use kvorum_port::{ClientAddress, plain};
 use kvorum_proto::Outcome;
 use kvorum_proto::site_claim::EXPECTATION;
+use kvorum_replica::Readiness;
 use tonic::Status;
 use tonic::body::Body;
 
@@ -25,13 +24,13 @@ use crate::answering::normalize_error;
 pub use crate::answering::{Answering, GrpcAnswering, HttpCall, Routed};
 use crate::audit::{self, Audit, RequestAudit};
 use crate::context::{accepts_status_token, header, requires_leader, timeout_of};
-use crate::core::Core;
 use crate::errors::Cause;
-use crate::grpc::aside::{Candidate, Screened, StepAside};
 use crate::grpc::go_retry::{GoCall, client_version, refuse_unserved};
+use crate::grpc::leaderless::{Candidate, Screened, StepAside};
 use crate::grpc::received::Received;
 use crate::grpc::resuming::ResumingCall;
 use crate::grpc::service::{Service, Table};
+use crate::member::MemberApi;
 use crate::memory::write_budget::{Arriving, WriteBudget};
 use crate::memory::{Admitted, ClientMemory};
 use crate::methods::{MethodInfo, Shape, Start, Traced, describe};
@@ -350,12 +349,12 @@ impl RoutesBuilder {
     }
 
     /// Sends clients to other members while this one has no leader, if its options allow that.
-    pub fn stepping_aside(mut self, core: &Core) -> Self {
-        self.grpc.aside = core
+    pub fn stepping_aside(mut self, api: &MemberApi) -> Self {
+        self.grpc.aside = api
             .options
             .serving
             .step_aside
-            .then(|| Arc::new(StepAside::of(core)));
+            .then(|| Arc::new(StepAside::of(api)));
         self
     }
 

@@ -11,8 +11,8 @@ use tonic::{Code, Response, Status};
 
 use crate::activity::open_stream::OpenStream;
 use crate::activity::trace;
-use crate::core::Core;
 use crate::errors::Cause;
+use crate::member::MemberApi;
 use crate::methods::rpc::Rpc;
 use crate::metrics::{Call, Metrics};
 use crate::replica::handle::ReplicaHandle;
@@ -36,7 +36,7 @@ pub struct Streamed<S> {
     _open: Option<Arc<OpenStream>>,
 }
 
-impl Core {
+impl MemberApi {
     /// Opens a stream of answers, and counts the call and its messages in the metrics.
     pub async fn streamed<S>(
         &self,
@@ -50,8 +50,8 @@ impl Core {
             Err(status) => return call.end(Err(status)),
         };
         let leaderless = requires_leader.then(|| {
-            let core = self.clone();
-            Box::pin(async move { leaderless(&core).await }) as Pin<Box<dyn Future<Output = ()> + Send>>
+            let api = self.clone();
+            Box::pin(async move { leaderless(&api).await }) as Pin<Box<dyn Future<Output = ()> + Send>>
         });
         Ok(Response::new(Streamed {
             answers,
@@ -133,15 +133,15 @@ pub(super) fn election_timeout_of(replica: &ReplicaHandle) -> Duration {
 }
 
 /// Returns when no leader has been known for three election timeouts, counted from this call at the earliest.
-pub async fn leaderless(core: &Core) {
-    let mut changes = core.handle.leaderless_since();
+pub async fn leaderless(api: &MemberApi) {
+    let mut changes = api.handle.leaderless_since();
     loop {
         changes
             .wait_for(Option::is_some)
             .await
             .map(drop)
             .expect("the handle keeps the sender");
-        let patience = election_timeout_of(&core.handle) * LEADERLESS_ELECTION_TIMEOUTS;
+        let patience = election_timeout_of(&api.handle) * LEADERLESS_ELECTION_TIMEOUTS;
         if tokio::time::timeout(patience, changes.changed()).await.is_err() {
             return;
         }

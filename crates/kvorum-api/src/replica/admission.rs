@@ -7,7 +7,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use kvorum_node::NodeStatus;
+use kvorum_replica::ReplicaStatus;
 
 use super::handle::ReplicaHandle;
 use crate::errors::Cause;
@@ -111,8 +111,8 @@ async fn await_log(handle: &ReplicaHandle) {
 
 async fn await_status(
     handle: &ReplicaHandle,
-    is_awaited: impl Fn(&Arc<NodeStatus>) -> bool,
-) -> Arc<NodeStatus> {
+    is_awaited: impl Fn(&Arc<ReplicaStatus>) -> bool,
+) -> Arc<ReplicaStatus> {
     loop {
         let status = handle.status();
         if is_awaited(&status) {

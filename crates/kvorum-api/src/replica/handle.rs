@@ -11,9 +11,10 @@ use std::time::{Duration, Instant};
 
 use kvorum_model::{Caller, Command, CommandLimits, Origin, SessionRef, SizedCommand};
 use kvorum_mvcc::{Applied, AuthChange, Unread};
-use kvorum_node::{AdminError, AdminReply, AdminRequest, LeaseAnswer, LeaseAsk, NodeStatus, Readiness};
+use kvorum_options::AuthOptions;
 use kvorum_proto::Outcome;
 use kvorum_raft::LogId;
+use kvorum_replica::{AdminError, AdminReply, AdminRequest, LeaseAnswer, LeaseAsk, Readiness, ReplicaStatus};
 use tokio::sync::watch;
 use tonic::Status;
 
@@ -30,7 +31,6 @@ use crate::replica::site_links::SiteLinks;
 use crate::replica::standby_checks::StandbyChecks;
 use crate::space::gauge::Gauge;
 use crate::space::{Fill, Limits};
-use kvorum_options::AuthOptions;
 
 /// Limit for the records in the answer to [`ReplicaHandle::write`], in bytes. Writes of clients have a budget instead.
 const ANSWER_BYTES_MAX: usize = 16 << 20;
@@ -115,7 +115,7 @@ struct Shared {
     options: HandleOptions,
     submit: Arc<dyn Submit>,
     pending: Arc<Pending>,
-    node: RwLock<Arc<NodeStatus>>,
+    node: RwLock<Arc<ReplicaStatus>>,
     measurement: RwLock<Measurement>,
     space: Gauge,
     abandoned: AbandonedWrites,
@@ -159,7 +159,7 @@ pub fn replica_handle<X: Send + 'static>(
     identity: Identity,
     options: HandleOptions,
     mailbox: Arc<Mailbox<X>>,
-    node: NodeStatus,
+    node: ReplicaStatus,
     store_metrics: StoreMetrics,
     state: Arc<dyn LocalState>,
 ) -> (ReplicaHandle, ReplicaPort) {
@@ -271,7 +271,7 @@ impl ReplicaPort {
     }
 
     /// Publishes the replica's status. Called after changes and periodically.
-    pub fn publish_node(&self, status: NodeStatus) {
+    pub fn publish_replica(&self, status: ReplicaStatus) {
         self.0.refresh_cluster_id();
         self.0.term.fetch_max(status.term, Ordering::Relaxed);
         let is_leaderless = status.leader == 0;
@@ -344,13 +344,13 @@ impl ReplicaHandle {
     }
 
     /// The replica's last published status.
-    pub fn status(&self) -> Arc<NodeStatus> {
+    pub fn status(&self) -> Arc<ReplicaStatus> {
         self.0.node.read().expect("no holder of the lock panics").clone()
     }
 
     /// Like [`Self::status`], but never older than a write that this member has already answered. If the published
     /// status lags behind such a write, returns a copy with the indexes and term advanced.
-    pub fn status_after_answers(&self) -> Arc<NodeStatus> {
+    pub fn status_after_answers(&self) -> Arc<ReplicaStatus> {
         let mut status = self.status();
         let (index, term) = &self.0.answered;
         let (index, term) = (index.load(Ordering::Relaxed), term.load(Ordering::Relaxed));

@@ -11,7 +11,7 @@ use std::sync::{Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 
-use kvorum_node::{AdminRequest, LeaseCall, Proposal, ReadRequest};
+use kvorum_replica::{AdminRequest, LeaseCall, Proposal, ReadRequest};
 
 use crate::memory::write_budget::WriteBudget;
 
@@ -247,11 +247,12 @@ impl<X: Send> Submit for Mailbox<X> {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
+    use std::sync::Arc;
+    use std::time::Duration;
+
     use bytes::Bytes;
 
     use super::*;
-    use std::sync::Arc;
-    use std::time::Duration;
 
     fn write(seq: u64) -> Write {
         Write {

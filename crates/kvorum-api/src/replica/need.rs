@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use kvorum_node::Readiness;
+use kvorum_replica::Readiness;
 
 use crate::errors::RequestError;
 use crate::replica::handle::ReplicaHandle;

@@ -16,7 +16,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 use kvorum_mvcc::{Applied, Unread};
-use kvorum_node::{AdminError, AdminReply, LeaseAnswer, ReadFailure};
+use kvorum_replica::{AdminError, AdminReply, LeaseAnswer, ReadFailure};
 use rustc_hash::FxHashMap;
 use tokio::sync::Notify;
 
@@ -420,9 +420,10 @@ impl Drop for Wait<'_> {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use super::*;
     use std::mem::discriminant;
     use std::sync::Arc;
+
+    use super::*;
 
     /// Runs `test` with a new table, while the dispatchers of the table run.
     fn with_table<F: Future>(

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use super::bulletin::{Bulletin, Bulletins, Progress};
 use super::dispute::Dispute;
 use super::heartbeats::Heartbeats;
-use super::lookout::Lookout;
+use super::monitor::BackupMonitor;
 use super::pace::{BUSY_HEAD_INTERVAL, IDLE_HEAD_INTERVAL, Pace};
 use super::survey::{self, Comparison};
 use super::{OBJECT_BYTES, Shared, Standing, Thread, Tick, space};
@@ -27,7 +27,7 @@ const FULL_LOG_PATIENCE_MS: u64 = 30_000;
 
 pub(crate) struct Shipper {
     shared: Arc<Shared>,
-    lookout: Lookout,
+    monitor: BackupMonitor,
     due_at: Option<Instant>,
     /// The stamp of the tip, and since when it has been that.
     seen: Option<(Option<u64>, Instant)>,
@@ -47,7 +47,7 @@ pub(crate) struct Shipper {
 impl Shipper {
     pub(crate) fn new(shared: Arc<Shared>) -> Shipper {
         Shipper {
-            lookout: Lookout::new(shared.clone()),
+            monitor: BackupMonitor::new(shared.clone()),
             dispute: Dispute::new(shared.clone()),
             shared,
             due_at: None,
@@ -65,12 +65,12 @@ impl Shipper {
     pub(crate) fn poll(&mut self, now: Instant, wall_ms: u64) {
         let last = self.shared.state().last_point;
         let is_due =
-            last.is_some() || self.due_at.is_none_or(|at| at <= now) || self.lookout.has_new_predecessors();
+            last.is_some() || self.due_at.is_none_or(|at| at <= now) || self.monitor.has_new_predecessors();
         let Some(standing) = self.shared.member.standing().filter(|_| is_due) else {
             return;
         };
         let tick = self.tick(standing, now, wall_ms);
-        let is_told = tick.pace == Pace::Quiet && self.lookout.miss.is_none();
+        let is_told = tick.pace == Pace::Quiet && self.monitor.miss.is_none();
         self.due_at = (!is_told).then(|| now + READ_INTERVAL);
         let result = match last {
             Some(last) => self.store_rest(&tick, last),
@@ -79,10 +79,10 @@ impl Shipper {
         if let Err(error) = &result {
             // After an outage, the members take their turns in the usual order.
             self.seen = None;
-            self.lookout.expire();
+            self.monitor.expire();
             self.due_at = Some(now + READ_INTERVAL);
             if matches!(error, Error::Refused(_)) {
-                self.lookout.forget();
+                self.monitor.forget();
                 self.due_at = Some(now + tick.pace.notice());
             }
         }
@@ -91,10 +91,10 @@ impl Shipper {
             self.release_full_log(&tick);
         }
         if matches!(result, Err(Error::Refused(_))) {
-            let has_diverged = self.lookout.check_history(&tick).is_err();
+            let has_diverged = self.monitor.check_history(&tick).is_err();
             self.dispute.pursue(&tick, has_diverged);
         }
-        let of_notice = self.lookout.notice_error.clone().map_or(Ok(()), Err);
+        let of_notice = self.monitor.notice_error.clone().map_or(Ok(()), Err);
         self.shared
             .report(Thread::Changes, &result.clone().and(of_notice));
         if last.is_some() {
@@ -116,12 +116,12 @@ impl Shipper {
     }
 
     fn step(&mut self, tick: &Tick) -> Result<(), Error> {
-        self.lookout.refresh(tick)?;
+        self.monitor.refresh(tick)?;
         if !self.has_turn(tick) {
             return Ok(());
         }
         // Without a leader, a quiet member would read the head in vain at each tick.
-        if !self.lookout.is_own && self.shared.member.confirm().is_none() {
+        if !self.monitor.is_own && self.shared.member.confirm().is_none() {
             return Ok(());
         }
         let is_missed = tick.peers.0.iter().any(|peer| peer.misses_head);
@@ -149,11 +149,11 @@ impl Shipper {
     /// of life, so the wait for the turn does not begin again.
     fn look_before_writing(&mut self, tick: &Tick) -> Result<(), Error> {
         let writer = self.shared.tip().map(|tip| tip.writer);
-        if !self.lookout.is_own {
+        if !self.monitor.is_own {
             // The last writer may have stopped because the location has a new owner.
-            self.lookout.expire_owner();
+            self.monitor.expire_owner();
         }
-        self.lookout.look(tick)?;
+        self.monitor.look(tick)?;
         if let Some(tip) = self.shared.tip().filter(|tip| Some(tip.writer) == writer) {
             self.seen = self.seen.map(|(_, since)| (Some(tip.stamp), since));
         }
@@ -168,18 +168,18 @@ impl Shipper {
         self.may_write()
             && tick.standing.has_turn(
                 tip.as_ref(),
-                (tick.now - since).saturating_sub(self.lookout.slowness()),
+                (tick.now - since).saturating_sub(self.monitor.slowness()),
                 &tick.peers,
             )
     }
 
     fn may_write(&self) -> bool {
-        self.lookout.is_sure && (self.lookout.is_own || self.lookout.miss.is_none())
+        self.monitor.is_sure && (self.monitor.is_own || self.monitor.miss.is_none())
     }
 
     fn is_head_due(&self, tick: &Tick) -> bool {
         let Some(tip) = self.shared.tip() else { return true };
-        let Some(stored) = &self.lookout.stored else {
+        let Some(stored) = &self.monitor.stored else {
             return true;
         };
         let has_news = tip.since != stored.since
@@ -194,13 +194,13 @@ impl Shipper {
             false => BUSY_HEAD_INTERVAL,
         };
         let is_quiet = tick.pace == Pace::Quiet && stored.ledger.quiet_ms > 0;
-        let is_own = self.lookout.is_own && stored.writer == tick.standing.id;
+        let is_own = self.monitor.is_own && stored.writer == tick.standing.id;
         !is_quiet || !is_own || has_news || tick.is_due(self.head_stored_at, interval)
     }
 
     fn write(&mut self, tick: &Tick, point: Point, with_head: bool) -> Result<(), Error> {
-        let archive = self.lookout.claim(tick)?;
-        if !self.lookout.is_own {
+        let archive = self.monitor.claim(tick)?;
+        if !self.monitor.is_own {
             self.take_over(tick, &archive, point)?;
         }
 
@@ -212,14 +212,14 @@ impl Shipper {
         // An idle writer rarely reads the head in S3, and a copy of its cluster may have continued the backup meanwhile.
         if self.was_idle && !is_idle {
             self.look_before_writing(tick)?;
-            if !self.lookout.is_own {
+            if !self.monitor.is_own {
                 return Ok(());
             }
         }
         self.was_idle = is_idle;
 
         if self
-            .lookout
+            .monitor
             .stored
             .as_ref()
             .is_some_and(|head| head.writer == tick.standing.id)
@@ -281,7 +281,7 @@ impl Shipper {
         state.unread.clear();
         state.takeovers += 1;
         self.head_stored_at = None;
-        self.lookout.is_own = true;
+        self.monitor.is_own = true;
         Ok(())
     }
 
@@ -321,7 +321,7 @@ impl Shipper {
                 .change_tip(|tip| tip.ledger.serial = head.ledger.serial);
             tracing::info!("this member writes the backup to {}", archive.location);
         }
-        self.lookout.stored = Some(head);
+        self.monitor.stored = Some(head);
         self.head_stored_at = Some(tick.now);
         Ok(())
     }
@@ -363,7 +363,7 @@ impl Shipper {
                 end: (last == point.index).then_some(point),
             };
             archive.put_entries(&changes, entries)?;
-            self.lookout.has_uploaded = true;
+            self.monitor.has_uploaded = true;
             self.shared.change_tip(|tip| tip.last = Some(changes));
             let mut state = self.shared.state();
             state.unread.push(changes);
@@ -387,11 +387,11 @@ impl Shipper {
         else {
             return Ok(());
         };
-        self.lookout.check_history(tick)?;
+        self.monitor.check_history(tick)?;
         let archive = self.shared.reopen(&tick.standing)?;
         // Without a writer of its own, this cluster may be a copy, whose original has gone on since the comparison. The
         // original would not notice these entries for minutes, because they come without a head.
-        let is_unattended = !self.lookout.is_own && tick.peers.writer().is_none();
+        let is_unattended = !self.monitor.is_own && tick.peers.writer().is_none();
         if is_unattended
             && survey::has_foreign_changes(&archive, &*self.shared.member, tip.tail(), last.index)?
         {
@@ -399,11 +399,11 @@ impl Shipper {
         }
         self.store_entries(tick, &archive, last)?;
         let is_behind = self
-            .lookout
+            .monitor
             .stored
             .as_ref()
             .is_none_or(|head| head.point.index < last.index || head.base != tip.base);
-        if self.lookout.is_own && is_behind && archive.head()? == self.lookout.stored {
+        if self.monitor.is_own && is_behind && archive.head()? == self.monitor.stored {
             let head = self.advance(tick, last);
             self.store_head(tick, &archive, head)?;
         }
@@ -416,17 +416,17 @@ impl Shipper {
         if let Some(tip) = &tip {
             self.show(tip);
             // Not the tip: after a restart of all members, the listing may lack the last objects.
-            self.lookout
+            self.monitor
                 .stored
                 .iter()
                 .for_each(|head| self.shared.member.keep_log(head.point.index));
         }
         // Already before the first base: it ends on another thread, and the location may vanish before the next tick.
-        if self.lookout.stored.is_some() || tick.peers.writer().is_some() {
+        if self.monitor.stored.is_some() || tick.peers.writer().is_some() {
             self.shared.note_begun(&tick.standing);
         }
-        let is_writing = is_working && self.lookout.is_own && self.head_stored_at.is_some();
-        let heads = tip.zip(self.lookout.stored.clone()).filter(|_| is_writing);
+        let is_writing = is_working && self.monitor.is_own && self.head_stored_at.is_some();
+        let heads = tip.zip(self.monitor.stored.clone()).filter(|_| is_writing);
         if let Some((tip, _)) = &heads {
             self.dispute.settle(tip);
         } else if let Some(writer) = tick.peers.writer().filter(|_| is_working && self.may_write()) {
@@ -437,7 +437,7 @@ impl Shipper {
             member: tick.standing.id,
             location: self.shared.options.place(),
             first_index: tick.standing.first_index,
-            misses_head: self.lookout.miss.is_some(),
+            misses_head: self.monitor.miss.is_some(),
             foreign: state.foreign.clone(),
             writing: heads.map(|(tip, stored)| Progress {
                 tip,

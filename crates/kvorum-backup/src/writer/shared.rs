@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 
 use super::bulletin::Bulletin;
-use super::{Member, Options, Standing, Status, lookout, space};
+use super::{Member, Options, Standing, Status, monitor, space};
 use crate::archive::{Head, json};
 use crate::names::Changes;
 use crate::notice::Notice;
@@ -235,7 +235,7 @@ impl Shared {
     /// The archive, if it is still there.
     pub(super) fn reopen(&self, standing: &Standing) -> Result<Archive, Error> {
         let archive = Archive::reclaim(&self.options.location, self.options.key.clone(), standing.cluster)?;
-        archive.ok_or_else(|| Error::Refused(lookout::VANISHED.to_owned()))
+        archive.ok_or_else(|| Error::Refused(monitor::VANISHED.to_owned()))
     }
 
     pub(crate) fn begin_stop(&self, last: Point) {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use clap::Args;
 use kvorum_api::condition::{self, Check, Condition};
-use kvorum_api::core::report::unequal_members;
+use kvorum_api::member::report::unequal_members;
 use kvorum_cli::advice;
 use kvorum_cli::failure::{Code, Failure, user_message};
 use kvorum_cli::help::example;

@@ -5,7 +5,7 @@ use kvorum_cli::args::TlsArgs;
 use kvorum_cli::failure::{self, Failure};
 use kvorum_cli::help::example;
 use kvorum_client::TlsOptions;
-use kvorum_http::console::ui::{Lending, PublicOrigin, Ui, UrlSecret};
+use kvorum_http::console::ui::{CertificatePolicy, PublicOrigin, Ui, UrlSecret};
 use kvorum_options::Address;
 use kvorum_port::http;
 
@@ -82,16 +82,16 @@ pub(crate) async fn execute(args: UiArgs) -> Result<(), Failure> {
         ));
     }
     let has_certificate = secure > 0 && tls.cert_file.is_some();
-    let lending = match (has_certificate, args.lend_certificate) {
+    let certificate_policy = match (has_certificate, args.lend_certificate) {
         (false, true) => {
             return Err(Failure::usage(
                 "--lend-certificate needs a client certificate; give --cert, --key and endpoints with TLS",
             ));
         }
-        (true, true) => Lending::ToAll,
+        (true, true) => CertificatePolicy::ToAll,
         // A console that is offered to other people asks each of them for a password.
-        (true, false) if listen.is_loopback() && args.cors.is_empty() => Lending::ToLoopback,
-        (_, false) => Lending::Never,
+        (true, false) if listen.is_loopback() && args.cors.is_empty() => CertificatePolicy::ToLoopback,
+        (_, false) => CertificatePolicy::Never,
     };
     let mut signals = Signals::new()?;
     let listener =
@@ -104,17 +104,17 @@ pub(crate) async fn execute(args: UiArgs) -> Result<(), Failure> {
     let cannot_start =
         |error: std::io::Error| Failure::error(format!("cannot start: {}", failure::os(&error)));
     let mut fragment = String::new();
-    if has_certificate && lending != Lending::ToAll {
+    if has_certificate && certificate_policy != CertificatePolicy::ToAll {
         let secret = UrlSecret::generate().map_err(cannot_start)?;
         fragment = secret.fragment();
         ui = ui.with_secret(secret);
     }
     let server = ui
         .behind(args.cors)
-        .lending(lending)
+        .certificate_policy(certificate_policy)
         .start(listener)
         .map_err(cannot_start)?;
-    if lending == Lending::ToAll {
+    if certificate_policy == CertificatePolicy::ToAll {
         eprintln!(
             "warning: everybody who reaches this console acts as the user of --cert, without a password; put a proxy with a \
              login in front of it"

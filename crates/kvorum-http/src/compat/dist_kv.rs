@@ -12,8 +12,8 @@ use http::{HeaderValue, Request, Response};
 use hyper::body::Incoming;
 use kvorum_api::audit::Subject;
 use kvorum_api::context::Context;
-use kvorum_api::core::Core;
 use kvorum_api::errors::{Cause, RequestError};
+use kvorum_api::member::MemberApi;
 use kvorum_model::{
     Command, Compare, CompareResult, CompareTarget, DeleteRangeRequest, Error, KeyRange, PutRequest, Reply,
     RequestOp, ResponseOp, TxnRequest, TxnResponse,
@@ -103,11 +103,11 @@ impl From<Failed> for Failure {
 }
 
 /// Converts the error of a read or a write to the response that dist-kv-store would send.
-fn failure_of(core: &Core, error: RequestError) -> Failure {
+fn failure_of(api: &MemberApi, error: RequestError) -> Failure {
     let text = match error.refusal() {
         Some(Error::KeyTooLarge { .. }) => KEY_TOO_LONG,
         Some(Error::RequestTooLarge) => VALUE_TOO_LONG,
-        _ => return compat_status(core, error).into(),
+        _ => return compat_status(api, error).into(),
     };
     Failure {
         outcome: error.outcome,
@@ -134,15 +134,13 @@ fn strings<const N: usize>(body: &[u8], names: [&str; N]) -> Option<[String; N]>
 }
 
 /// `POST /key`.
-pub(crate) async fn create(core: &Core, request: Request<Incoming>) -> Answer {
+pub(crate) async fn create(api: &MemberApi, request: Request<Incoming>) -> Answer {
     let precondition = Precondition::of(request.headers())?;
-    let (context, put) = create_request(core, request)
-        .await
-        .map_err(Failure::not_applied)?;
-    let keys_max = i64::try_from(core.options.surfaces.keys_max).unwrap_or(i64::MAX);
+    let (context, put) = create_request(api, request).await.map_err(Failure::not_applied)?;
+    let keys_max = i64::try_from(api.options.compat.keys_max).unwrap_or(i64::MAX);
     let key = put.key.clone();
     let command = precondition.guard(&key, Command::Txn(create_txn(put, keys_max)));
-    let reply = written(core, &context, command).await?;
+    let reply = written(api, &context, command).await?;
     match precondition.guarded_reply(reply).ok_or(Failed::Precondition)? {
         Reply::Txn(reply) => match created(&reply) {
             Created::New => Ok(plain(201, "key created successfully!")),
@@ -153,12 +151,15 @@ pub(crate) async fn create(core: &Core, request: Request<Incoming>) -> Answer {
     }
 }
 
-async fn create_request(core: &Core, request: Request<Incoming>) -> Result<(Context, PutRequest), Failure> {
+async fn create_request(
+    api: &MemberApi,
+    request: Request<Incoming>,
+) -> Result<(Context, PutRequest), Failure> {
     let (parts, body) = request.into_parts();
-    let context = Context::of_http(&parts.headers, &parts.extensions, &core.handle)?;
+    let context = Context::of_http(&parts.headers, &parts.extensions, &api.handle)?;
     // The token is checked before the body is read, so the key is not yet available for the audit log.
-    core.require_token(&context, Subject::Nothing)?;
-    let body = whole_body(core, body, &context).await?;
+    api.require_token(&context, Subject::Nothing)?;
+    let body = whole_body(api, body, &context).await?;
     let [key, value] =
         strings(&body, ["key", "value"]).ok_or_else(|| failure(400, "Unable to decode body"))?;
     if key.is_empty() {
@@ -166,10 +167,10 @@ async fn create_request(core: &Core, request: Request<Incoming>) -> Result<(Cont
     }
     check_other_fields(&body)?;
     fields::check_query(&parts.uri)?;
-    if key.len() > core.options.surfaces.key_bytes_max {
+    if key.len() > api.options.compat.key_bytes_max {
         return Err(failure(400, KEY_TOO_LONG));
     }
-    if value.len() > core.options.surfaces.value_bytes_max {
+    if value.len() > api.options.compat.value_bytes_max {
         return Err(failure(400, VALUE_TOO_LONG));
     }
     let put = PutRequest {
@@ -229,20 +230,20 @@ fn created(reply: &TxnResponse) -> Created {
 }
 
 /// `GET /key/{id}`.
-pub(crate) async fn get(core: &Core, request: &Request<Incoming>, id: &str) -> Answer {
-    let context = Context::of_http(request.headers(), request.extensions(), &core.handle)?;
+pub(crate) async fn get(api: &MemberApi, request: &Request<Incoming>, id: &str) -> Answer {
+    let context = Context::of_http(request.headers(), request.extensions(), &api.handle)?;
     let key = decode_key(id);
-    core.require_token(&context, Subject::Key(key.as_deref().unwrap_or(id)))?;
+    api.require_token(&context, Subject::Key(key.as_deref().unwrap_or(id)))?;
     let key = key?;
-    if key.len() > core.options.surfaces.key_bytes_max {
+    if key.len() > api.options.compat.key_bytes_max {
         return Err(failure(400, KEY_TOO_LONG));
     }
     if key.is_empty() {
         return Err(not_found());
     }
-    let found = value_of(core, &context, key.clone()).await;
+    let found = value_of(api, &context, key.clone()).await;
     let value = found
-        .map_err(|error| failure_of(core, error))?
+        .map_err(|error| failure_of(api, error))?
         .ok_or_else(not_found)?;
     let value = std::str::from_utf8(&value).map_err(|_| failure(422, NOT_UTF8))?;
     let quoted = |text: &str| Value::from(text).to_string();
@@ -250,14 +251,14 @@ pub(crate) async fn get(core: &Core, request: &Request<Incoming>, id: &str) -> A
 }
 
 /// `DELETE /key/{id}`.
-pub(crate) async fn delete(core: &Core, request: &Request<Incoming>, id: &str) -> Answer {
-    let context = Context::of_http(request.headers(), request.extensions(), &core.handle)?;
+pub(crate) async fn delete(api: &MemberApi, request: &Request<Incoming>, id: &str) -> Answer {
+    let context = Context::of_http(request.headers(), request.extensions(), &api.handle)?;
     let key = decode_key(id);
-    let named = core.require_token(&context, Subject::Key(key.as_deref().unwrap_or(id)));
+    let named = api.require_token(&context, Subject::Key(key.as_deref().unwrap_or(id)));
     let key = named.and(key);
     let key = key.map_err(|status| Failure::from(status).not_applied())?;
     // An empty or oversized key cannot be in the store.
-    if key.is_empty() || key.len() > core.handle.limits().key_bytes_max {
+    if key.is_empty() || key.len() > api.handle.limits().key_bytes_max {
         return Err(not_found().not_applied());
     }
     let precondition = Precondition::of(request.headers())?;
@@ -265,7 +266,7 @@ pub(crate) async fn delete(core: &Core, request: &Request<Incoming>, id: &str) -
         range: KeyRange::point(key.clone()),
         prev_kv: false,
     });
-    let reply = written(core, &context, precondition.guard(key.as_bytes(), command)).await?;
+    let reply = written(api, &context, precondition.guard(key.as_bytes(), command)).await?;
     match precondition.guarded_reply(reply).ok_or(Failed::Precondition)? {
         Reply::DeleteRange(reply) if reply.deleted > 0 => Ok(plain(200, "key deleted successfully")),
         Reply::DeleteRange(_) => Err(not_found().not_applied()),
@@ -284,13 +285,13 @@ pub(crate) fn hello() -> Response<Body> {
 /// with a different incarnation, it has lost its data and is replaced. Otherwise, registering again changes nothing.
 ///
 /// kvorum's own members join with `kvorum.v1.Kvorum/Join` instead, which also returns the member list.
-pub(crate) async fn register(core: &Core, request: Request<Incoming>) -> Answer {
+pub(crate) async fn register(api: &MemberApi, request: Request<Incoming>) -> Answer {
     let announced = async {
         let (parts, body) = request.into_parts();
-        let context = Context::of_http(&parts.headers, &parts.extensions, &core.handle)?;
-        core.require_token(&context, Subject::Nothing)?;
-        core.require_admin(&context, Subject::Nothing).await?;
-        let body = whole_body(core, body, &context).await?;
+        let context = Context::of_http(&parts.headers, &parts.extensions, &api.handle)?;
+        api.require_token(&context, Subject::Nothing)?;
+        api.require_admin(&context, Subject::Nothing).await?;
+        let body = whole_body(api, body, &context).await?;
         let unreadable = || failure(400, "unable to decode body");
         let [name, address, incarnation] =
             strings(&body, ["follower_id", "follower_addr", "incarnation"]).ok_or_else(unreadable)?;
@@ -303,7 +304,7 @@ pub(crate) async fn register(core: &Core, request: Request<Incoming>) -> Answer 
         Ok((context, request))
     };
     let (context, request) = announced.await.map_err(Failure::not_applied)?;
-    kvorum_api::admin::joining::join(core, &context, request).await?;
+    kvorum_api::admin::joining::join(api, &context, request).await?;
     Ok(plain(200, "registered"))
 }
 
@@ -318,9 +319,9 @@ fn decode_incarnation(text: &str) -> Option<Bytes> {
     }
 }
 
-async fn written(core: &Core, context: &Context, command: Command) -> Result<Reply, Failure> {
-    let written = core.write(context, command).await;
-    Ok(written.map_err(|error| failure_of(core, error))?.reply)
+async fn written(api: &MemberApi, context: &Context, command: Command) -> Result<Reply, Failure> {
+    let written = api.write(context, command).await;
+    Ok(written.map_err(|error| failure_of(api, error))?.reply)
 }
 
 fn not_found() -> Failure {

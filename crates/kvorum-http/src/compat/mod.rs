@@ -8,36 +8,35 @@ pub(crate) mod raft_kv_store;
 
 use bytes::Bytes;
 use kvorum_api::context::Context;
-use kvorum_api::core::Core;
 use kvorum_api::errors::{Cause, RequestError};
 use kvorum_api::grpc::routes::RoutesBuilder;
 use kvorum_api::grpc::service::Service;
+use kvorum_api::member::MemberApi;
 use kvorum_model::{Error, KeyRange, RangeRequest};
 use kvorum_options::Key;
 use kvorum_proto::{Outcome, status_of};
-use tonic::Status;
-
 pub use raft_kv::RaftKv;
 pub use raft_kv_store::RaftKvStore;
+use tonic::Status;
 
 /// The error for a value that is not UTF-8, in APIs that return values as strings.
 const NOT_UTF8: &str = "the value is not UTF-8; read it through kv.KVStore or etcd's API";
 
 /// Adds the gRPC services of the replaced systems to the services of a listener.
-pub fn add_services(builder: RoutesBuilder, core: &Core) -> RoutesBuilder {
-    let bytes_max = core.wire_bytes_max();
-    let store = Service::new("kv.KVStore", RaftKvStore::of(core.clone()))
+pub fn add_services(builder: RoutesBuilder, api: &MemberApi) -> RoutesBuilder {
+    let bytes_max = api.wire_bytes_max();
+    let store = Service::new("kv.KVStore", RaftKvStore::of(api.clone()))
         .unary("Put", |store, request| Box::pin(store.put(request)))
         .unary("Get", |store, request| Box::pin(store.get(request)))
         .unary("Delete", |store, request| Box::pin(store.delete(request)))
         .unary("GetClusterStatus", |store, request| {
             Box::pin(store.get_cluster_status(request))
         });
-    let kv = Service::new("kv_pb.KVService", RaftKv::of(core.clone()))
+    let kv = Service::new("kv_pb.KVService", RaftKv::of(api.clone()))
         .unary("Get", |kv, request| Box::pin(kv.get(request)))
         .unary("Set", |kv, request| Box::pin(kv.set(request)))
         .unary("Del", |kv, request| Box::pin(kv.del(request)));
-    let info = Service::new("raft_pb.RaftService", RaftKv::of(core.clone()))
+    let info = Service::new("raft_pb.RaftService", RaftKv::of(api.clone()))
         .unary("Info", |kv, request| Box::pin(kv.info(request)));
     builder
         .service(store.message_bytes_max(bytes_max))
@@ -46,34 +45,34 @@ pub fn add_services(builder: RoutesBuilder, core: &Core) -> RoutesBuilder {
 }
 
 /// The value of a key; `None` if the key does not exist.
-async fn value_of(core: &Core, context: &Context, key: String) -> Result<Option<Bytes>, RequestError> {
+async fn value_of(api: &MemberApi, context: &Context, key: String) -> Result<Option<Bytes>, RequestError> {
     let request = RangeRequest {
         range: KeyRange::point(key),
         ..RangeRequest::default()
     };
-    Ok(core.read(context, request).await?.into_value())
+    Ok(api.read(context, request).await?.into_value())
 }
 
 /// Converts an error to a gRPC status, as the replaced systems report it. A timeout is `DeadlineExceeded` while a leader is
 /// known, and `Unavailable` otherwise.
-fn compat_status(core: &Core, error: RequestError) -> Status {
+fn compat_status(api: &MemberApi, error: RequestError) -> Status {
     let cause = match error.cause {
-        Cause::TimedOut if core.handle.leader() != 0 => {
+        Cause::TimedOut if api.handle.leader() != 0 => {
             Cause::Worded(Status::deadline_exceeded(error.to_string()))
         }
         Cause::TimedOut if error.outcome != Some(Outcome::Unknown) => Cause::NoLeader,
-        _ => return with_limit(core, error),
+        _ => return with_limit(api, error),
     };
     RequestError { cause, ..error }.into()
 }
 
 /// Converts an error to a gRPC status. Unlike in etcd, that of an oversized request names the limit, and the flag that sets it.
-fn with_limit(core: &Core, mut error: RequestError) -> Status {
+fn with_limit(api: &MemberApi, mut error: RequestError) -> Status {
     if error.refusal() == Some(&Error::RequestTooLarge) {
         error.cause = Cause::Worded(Status::invalid_argument(format!(
             "{error}: the limit is {} bytes ({})",
-            core.handle.limits().request_bytes_max,
-            core.options.spelling.flag(Key::RequestBytesMax)
+            api.handle.limits().request_bytes_max,
+            api.options.spelling.flag(Key::RequestBytesMax)
         )));
     }
     error.into()
@@ -81,8 +80,8 @@ fn with_limit(core: &Core, mut error: RequestError) -> Status {
 
 /// Checks that `key` is within the key size limit. The validation of key ranges is not strict enough here: it allows
 /// one extra byte, so that a range can start just after a key, at `key + "\0"`.
-fn check_key(core: &Core, key: &str) -> Result<(), Status> {
-    let max = core.handle.limits().key_bytes_max as u64;
+fn check_key(api: &MemberApi, key: &str) -> Result<(), Status> {
+    let max = api.handle.limits().key_bytes_max as u64;
     match key.len() as u64 {
         bytes if bytes > max => Err(status_of(&Error::KeyTooLarge { bytes, max })),
         _ => Ok(()),

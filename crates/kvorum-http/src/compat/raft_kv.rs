@@ -9,13 +9,12 @@ use http::{HeaderMap, Request as HttpRequest, Response as HttpResponse, StatusCo
 use hyper::body::Incoming;
 use kvorum_api::audit::Subject;
 use kvorum_api::context::Context;
-use kvorum_api::core::Core;
+use kvorum_api::member::MemberApi;
 use kvorum_api::names::state_name;
 use kvorum_api::rpc;
 use kvorum_model::{Command, DeleteRangeRequest, KeyRange, PutRequest, Reply};
-use kvorum_proto::Outcome;
-use kvorum_proto::kv_pb as pb;
 use kvorum_proto::raft_pb::{InfoRequest, InfoResponse};
+use kvorum_proto::{Outcome, kv_pb as pb};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use tonic::body::Body;
@@ -30,15 +29,15 @@ fn empty_key() -> Status {
     Status::invalid_argument("empty key")
 }
 
-async fn get(core: &Core, context: &Context, key: String) -> Result<String, Status> {
-    core.require_token(context, Subject::Key(&key))?;
+async fn get(api: &MemberApi, context: &Context, key: String) -> Result<String, Status> {
+    api.require_token(context, Subject::Key(&key))?;
     if key.is_empty() {
         return Err(empty_key());
     }
-    check_key(core, &key)?;
-    let found = value_of(core, context, key).await;
+    check_key(api, &key)?;
+    let found = value_of(api, context, key).await;
     let value = found
-        .map_err(|error| compat_status(core, error))?
+        .map_err(|error| compat_status(api, error))?
         .ok_or_else(|| Status::not_found("not found"))?;
     String::from_utf8(value.into()).map_err(|_| Status::failed_precondition(NOT_UTF8))
 }
@@ -54,26 +53,26 @@ fn put_of(key: String, value: String) -> Result<Command, Status> {
     }))
 }
 
-fn deletion_of(core: &Core, key: String) -> Result<Command, Status> {
+fn deletion_of(api: &MemberApi, key: String) -> Result<Command, Status> {
     if key.is_empty() {
         return Err(Outcome::NotApplied.mark(empty_key()));
     }
-    check_key(core, &key).map_err(|status| Outcome::NotApplied.mark(status))?;
+    check_key(api, &key).map_err(|status| Outcome::NotApplied.mark(status))?;
     Ok(Command::DeleteRange(DeleteRangeRequest {
         range: KeyRange::point(key),
         prev_kv: false,
     }))
 }
 
-async fn write(core: &Core, context: &Context, command: Command) -> Result<Reply, Status> {
-    let named = core.require_token(context, Subject::Command(&command));
+async fn write(api: &MemberApi, context: &Context, command: Command) -> Result<Reply, Status> {
+    let named = api.require_token(context, Subject::Command(&command));
     named.map_err(|status| Outcome::NotApplied.mark(status))?;
-    let written = core.write(context, command).await;
-    Ok(written.map_err(|error| compat_status(core, error))?.reply)
+    let written = api.write(context, command).await;
+    Ok(written.map_err(|error| compat_status(api, error))?.reply)
 }
 
-fn info(core: &Core) -> InfoResponse {
-    let status = core.handle.status_after_answers();
+fn info(api: &MemberApi) -> InfoResponse {
+    let status = api.handle.status_after_answers();
     InfoResponse {
         term: status.term,
         commit_index: status.commit,
@@ -85,20 +84,20 @@ fn info(core: &Core) -> InfoResponse {
 }
 
 /// Returns this member's Raft state. Requires an authenticated caller if authentication is on.
-async fn info_for(core: &Core, context: Result<Context, Status>) -> Result<InfoResponse, Status> {
+async fn info_for(api: &MemberApi, context: Result<Context, Status>) -> Result<InfoResponse, Status> {
     let context = context?;
-    core.require_observer(&context).await?;
-    Ok(info(core))
+    api.require_observer(&context).await?;
+    Ok(info(api))
 }
 
 /// The gRPC services `kv_pb.KVService` and `raft_pb.RaftService`.
 #[derive(Clone, Debug)]
-pub struct RaftKv(Core);
+pub struct RaftKv(MemberApi);
 
 impl RaftKv {
     /// Creates the services.
-    pub(crate) fn of(core: Core) -> Self {
-        RaftKv(core)
+    pub(crate) fn of(api: MemberApi) -> Self {
+        RaftKv(api)
     }
 }
 
@@ -108,40 +107,40 @@ impl RaftKv {
         &self,
         request: Request<pb::GetRequest>,
     ) -> Result<Response<pb::GetResponse>, Status> {
-        let core = &self.0;
+        let api = &self.0;
         let call = async {
-            let context = Context::of(&request, &core.handle)?;
-            let value = get(core, &context, request.into_inner().key).await?;
+            let context = Context::of(&request, &api.handle)?;
+            let value = get(api, &context, request.into_inner().key).await?;
             Ok(pb::GetResponse { value })
         };
-        core.counted(rpc!("KVService/Get"), call).await
+        api.counted(rpc!("KVService/Get"), call).await
     }
 
     pub(crate) async fn set(
         &self,
         request: Request<pb::SetRequest>,
     ) -> Result<Response<pb::SetResponse>, Status> {
-        let core = &self.0;
+        let api = &self.0;
         let call = async {
-            let context = Context::of(&request, &core.handle)?;
+            let context = Context::of(&request, &api.handle)?;
             let pb::SetRequest { key, value } = request.into_inner();
-            write(core, &context, put_of(key, value)?).await?;
+            write(api, &context, put_of(key, value)?).await?;
             Ok(pb::SetResponse {})
         };
-        core.counted(rpc!("KVService/Set"), call).await
+        api.counted(rpc!("KVService/Set"), call).await
     }
 
     pub(crate) async fn del(
         &self,
         request: Request<pb::DelRequest>,
     ) -> Result<Response<pb::DelResponse>, Status> {
-        let core = &self.0;
+        let api = &self.0;
         let call = async {
-            let context = Context::of(&request, &core.handle)?;
-            write(core, &context, deletion_of(core, request.into_inner().key)?).await?;
+            let context = Context::of(&request, &api.handle)?;
+            write(api, &context, deletion_of(api, request.into_inner().key)?).await?;
             Ok(pb::DelResponse {})
         };
-        core.counted(rpc!("KVService/Del"), call).await
+        api.counted(rpc!("KVService/Del"), call).await
     }
 
     pub(crate) async fn info(&self, request: Request<InfoRequest>) -> Result<Response<InfoResponse>, Status> {
@@ -155,9 +154,9 @@ impl RaftKv {
 type Answer = Result<HttpResponse<Body>, Failed>;
 
 /// `GET /kv/{key}`.
-pub(crate) async fn rest_get(core: &Core, request: &HttpRequest<Incoming>, key: &str) -> Answer {
-    let context = Context::of_http(request.headers(), request.extensions(), &core.handle)?;
-    let value = get(core, &context, decode_key(key)?).await?;
+pub(crate) async fn rest_get(api: &MemberApi, request: &HttpRequest<Incoming>, key: &str) -> Answer {
+    let context = Context::of_http(request.headers(), request.extensions(), &api.handle)?;
+    let value = get(api, &context, decode_key(key)?).await?;
     Ok(json_response(StatusCode::OK, &json!({ "value": value })))
 }
 
@@ -184,11 +183,11 @@ impl SetBody {
 }
 
 /// `POST /kv`.
-pub(crate) async fn rest_set(core: &Core, request: HttpRequest<Incoming>) -> Answer {
+pub(crate) async fn rest_set(api: &MemberApi, request: HttpRequest<Incoming>) -> Answer {
     let (parts, body) = request.into_parts();
     let parsed = async {
-        let context = Context::of_http(&parts.headers, &parts.extensions, &core.handle)?;
-        let body = whole_body(core, body, &context).await?;
+        let context = Context::of_http(&parts.headers, &parts.extensions, &api.handle)?;
+        let body = whole_body(api, body, &context).await?;
         fields::check_query(&parts.uri)?;
         Ok((context, SetBody::parse(&body)?))
     };
@@ -196,32 +195,32 @@ pub(crate) async fn rest_set(core: &Core, request: HttpRequest<Incoming>) -> Ans
         .await
         .map_err(|failed: Failed| failed.mark(Outcome::NotApplied))?;
     let put = put_of(key.clone(), value)?;
-    rest_write(core, &context, &parts.headers, &key, put).await
+    rest_write(api, &context, &parts.headers, &key, put).await
 }
 
 /// `DELETE /kv/{key}`.
-pub(crate) async fn rest_delete(core: &Core, request: &HttpRequest<Incoming>, key: &str) -> Answer {
+pub(crate) async fn rest_delete(api: &MemberApi, request: &HttpRequest<Incoming>, key: &str) -> Answer {
     let parsed = || {
         Ok((
-            Context::of_http(request.headers(), request.extensions(), &core.handle)?,
+            Context::of_http(request.headers(), request.extensions(), &api.handle)?,
             decode_key(key)?,
         ))
     };
     let (context, key) = parsed().map_err(|status: Status| Outcome::NotApplied.mark(status))?;
-    let deletion = deletion_of(core, key.clone())?;
-    rest_write(core, &context, request.headers(), &key, deletion).await
+    let deletion = deletion_of(api, key.clone())?;
+    rest_write(api, &context, request.headers(), &key, deletion).await
 }
 
 /// Runs a write of `key` if the precondition in `headers` holds.
 async fn rest_write(
-    core: &Core,
+    api: &MemberApi,
     context: &Context,
     headers: &HeaderMap,
     key: &str,
     command: Command,
 ) -> Answer {
     let precondition = Precondition::of(headers)?;
-    let reply = write(core, context, precondition.guard(key.as_bytes(), command)).await?;
+    let reply = write(api, context, precondition.guard(key.as_bytes(), command)).await?;
     precondition.guarded_reply(reply).ok_or(Failed::Precondition)?;
     Ok(json_response(StatusCode::OK, &json!({})))
 }
@@ -239,9 +238,9 @@ struct InfoBody {
 }
 
 /// `GET /raft/info`.
-pub(crate) async fn rest_info(core: &Core, request: &HttpRequest<Incoming>) -> Answer {
-    let context = Context::of_http(request.headers(), request.extensions(), &core.handle);
-    let info = info_for(core, context).await?;
+pub(crate) async fn rest_info(api: &MemberApi, request: &HttpRequest<Incoming>) -> Answer {
+    let context = Context::of_http(request.headers(), request.extensions(), &api.handle);
+    let info = info_for(api, context).await?;
     let body = InfoBody {
         term: info.term.to_string(),
         commit_index: info.commit_index.to_string(),

@@ -12,15 +12,14 @@ use bytes::Bytes;
 use hyper::body::Incoming;
 use kvorum_api::audit::Subject;
 use kvorum_api::context::Context;
-use kvorum_api::core::{Core, WIRE_OVERHEAD_BYTES};
 use kvorum_api::errors::RequestError;
+use kvorum_api::member::{MemberApi, WIRE_OVERHEAD_BYTES};
 use kvorum_api::names::{leader_name, other_names, state_name};
 use kvorum_api::rpc;
 use kvorum_model::{
     Command, DeleteRangeRequest, Error, ErrorKind, KeyRange, PutRequest, RequestOp, TxnRequest,
 };
-use kvorum_proto::kv as pb;
-use kvorum_proto::{OUTCOME, Outcome};
+use kvorum_proto::{OUTCOME, Outcome, kv as pb};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use tonic::body::Body;
@@ -33,15 +32,15 @@ use crate::bodies::{Failed, body_within};
 
 /// The gRPC service `kv.KVStore`.
 #[derive(Clone, Debug)]
-pub struct RaftKvStore(Core);
+pub struct RaftKvStore(MemberApi);
 
 /// The log index of a successful write, or the reason why the store refused the write.
 type Written = Result<u64, RequestError>;
 
 impl RaftKvStore {
     /// Creates the service.
-    pub(crate) fn of(core: Core) -> Self {
-        RaftKvStore(core)
+    pub(crate) fn of(api: MemberApi) -> Self {
+        RaftKvStore(api)
     }
 
     async fn write<T>(&self, request: &Request<T>, command: Command) -> Result<Written, Status> {
@@ -85,14 +84,14 @@ fn answer<T>(body: T, refusal: Option<&RequestError>) -> Response<T> {
     response
 }
 
-fn cluster_status(core: &Core) -> pb::ClusterStatusResponse {
-    let status = core.handle.status_after_answers();
+fn cluster_status(api: &MemberApi) -> pb::ClusterStatusResponse {
+    let status = api.handle.status_after_answers();
     pb::ClusterStatusResponse {
-        node_id: core.handle.identity().name.clone(),
+        node_id: api.handle.identity().name.clone(),
         state: state_name(&status).to_owned(),
         current_term: status.term,
-        leader_id: leader_name(&status, &core.handle.identity().founders),
-        peers: other_names(&status, &core.handle.identity().founders),
+        leader_id: leader_name(&status, &api.handle.identity().founders),
+        peers: other_names(&status, &api.handle.identity().founders),
         commit_index: status.commit,
         last_applied: status.applied,
     }
@@ -100,12 +99,12 @@ fn cluster_status(core: &Core) -> pb::ClusterStatusResponse {
 
 /// Returns the cluster status. Requires an authenticated caller if authentication is on.
 async fn status_for(
-    core: &Core,
+    api: &MemberApi,
     context: Result<Context, Status>,
 ) -> Result<pb::ClusterStatusResponse, Status> {
     let context = context?;
-    core.require_observer(&context).await?;
-    Ok(cluster_status(core))
+    api.require_observer(&context).await?;
+    Ok(cluster_status(api))
 }
 
 /// The JSON of `ClusterStatusResponse`, with field names in snake_case.
@@ -122,11 +121,11 @@ struct StatusBody {
 
 /// `GET /status`.
 pub(crate) async fn rest_status(
-    core: &Core,
+    api: &MemberApi,
     request: &http::Request<Incoming>,
 ) -> Result<http::Response<Body>, Failed> {
-    let context = Context::of_http(request.headers(), request.extensions(), &core.handle);
-    let status = status_for(core, context).await?;
+    let context = Context::of_http(request.headers(), request.extensions(), &api.handle);
+    let status = status_for(api, context).await?;
     let body = StatusBody {
         node_id: status.node_id,
         state: status.state,
@@ -222,20 +221,20 @@ fn folded(body: &[u8]) -> Result<(usize, Vec<RequestOp>), Status> {
 /// `POST /batch`: executes all operations in one transaction. The response lists that transaction's log index once per
 /// operation.
 pub(crate) async fn rest_batch(
-    core: &Core,
+    api: &MemberApi,
     request: http::Request<Incoming>,
 ) -> Result<http::Response<Body>, Failed> {
     let (parts, body) = request.into_parts();
     let parsed = async {
         let context = Context {
             txn_ops_max: Some(BATCH_OPERATIONS_MAX),
-            ..Context::of_http(&parts.headers, &parts.extensions, &core.handle)?
+            ..Context::of_http(&parts.headers, &parts.extensions, &api.handle)?
         };
         // Require a token before reading the body. The keys are not known yet, so the audit subject is `Nothing`.
-        core.require_token(&context, Subject::Nothing)?;
+        api.require_token(&context, Subject::Nothing)?;
         // Allow twice the request size limit, to leave room for JSON syntax and base64 (which adds a third).
-        let bytes_max = 2 * core.handle.limits().request_bytes_max + WIRE_OVERHEAD_BYTES;
-        let body = body_within(core, bytes_max, body, &context).await?;
+        let bytes_max = 2 * api.handle.limits().request_bytes_max + WIRE_OVERHEAD_BYTES;
+        let body = body_within(api, bytes_max, body, &context).await?;
         crate::precondition::refuse_any(&parts.headers)?;
         fields::check_query(&parts.uri)?;
         Ok((context, folded(&body)?))
@@ -249,8 +248,8 @@ pub(crate) async fn rest_batch(
             success,
             ..TxnRequest::default()
         };
-        let written = core.write(&context, Command::Txn(txn)).await;
-        indices = vec![written.map_err(|error| compat_status(core, error))?.index; count];
+        let written = api.write(&context, Command::Txn(txn)).await;
+        indices = vec![written.map_err(|error| compat_status(api, error))?.index; count];
     }
     Ok(json_response(
         http::StatusCode::OK,

@@ -16,8 +16,8 @@ use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::Full;
 use kvorum_api::names::member_name;
 use kvorum_api::replica::handle::ReplicaHandle;
-use kvorum_node::NodeStatus;
 use kvorum_port::plain;
+use kvorum_replica::ReplicaStatus;
 use serde::{Deserialize, Serialize};
 use tonic::body::Body;
 
@@ -134,14 +134,14 @@ fn own_config<B>(handle: &ReplicaHandle, request: &Request<B>) -> Response<Body>
 }
 
 /// Empty if the member has not published one.
-fn client_url(status: &NodeStatus, id: u64) -> &str {
+fn client_url(status: &ReplicaStatus, id: u64) -> &str {
     let record = status.cluster.members.get(&id);
     let url = record.and_then(|record| record.client_urls.first());
     url.map_or("", |url| url.trim_end_matches('/'))
 }
 
 /// The members that the console can call, sorted by name. The local member is shown with the address `host`.
-fn members(status: &NodeStatus, initial_members: &BTreeMap<u64, String>, host: &str) -> Vec<Shown> {
+fn members(status: &ReplicaStatus, initial_members: &BTreeMap<u64, String>, host: &str) -> Vec<Shown> {
     let shown = |id: u64| {
         let url = client_url(status, id);
         let address = url.split_once("://").map_or(url, |(_, address)| address);

@@ -29,7 +29,7 @@ use tonic::Code;
 use tonic::body::Body;
 
 use self::callers::{Admitted, Callers, NO_SECRET};
-pub use self::callers::{Lending, PublicOrigin};
+pub use self::callers::{CertificatePolicy, PublicOrigin};
 use self::calls::{Calls, Config};
 use self::paths::Effect;
 pub use self::secret::UrlSecret;
@@ -137,8 +137,8 @@ impl Ui {
 
     /// Lets pages act as the user in the client certificate of [`Ui::over_tls`].
     #[must_use]
-    pub fn lending(mut self, lending: Lending) -> Self {
-        Arc::make_mut(&mut self.callers).lending = lending;
+    pub fn certificate_policy(mut self, certificate_policy: CertificatePolicy) -> Self {
+        Arc::make_mut(&mut self.callers).certificate_policy = certificate_policy;
         self
     }
 

@@ -43,10 +43,10 @@ impl Gateway {
             .of_service
             .start(&self.0.services, method.path.clone(), requests);
         let (body, held) = call.await?;
-        let budget = self.0.core.reads.memory().responses();
+        let budget = self.0.api.reads.memory().responses();
         Ok(Responses {
             held,
-            field_bytes_max: (budget.max() / 3).max(2 * self.0.core.wire_bytes_max() + BATCH_BYTES),
+            field_bytes_max: (budget.max() / 3).max(2 * self.0.api.wire_bytes_max() + BATCH_BYTES),
             // A unary response has reserved its memory itself.
             budget: method.descriptor.is_server_streaming().then(|| budget.clone()),
             ..Responses::new(body, method.descriptor.output())

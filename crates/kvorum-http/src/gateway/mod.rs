@@ -26,8 +26,8 @@ use http_body::Frame;
 use http_body_util::{Full, StreamBody};
 use hyper::body::Incoming;
 use kvorum_api::context::Context;
-use kvorum_api::core::{Core, WIRE_OVERHEAD_BYTES};
 use kvorum_api::grpc::routes::Services;
+use kvorum_api::member::{MemberApi, WIRE_OVERHEAD_BYTES};
 use kvorum_api::memory::WholeFrames;
 use kvorum_api::methods::{METHODS, MethodInfo};
 use kvorum_proto::{OUTCOME, Outcome};
@@ -37,11 +37,10 @@ use tokio_stream::{Stream, StreamExt};
 use tonic::body::Body;
 use tonic::{Code, Status};
 
+pub(crate) use self::websocket::asks_for_websocket;
 use crate::answers::{holding, http_status};
 use crate::bodies::{Failed, body_within, discard_body};
 use crate::{calls, precondition};
-
-pub(crate) use self::websocket::asks_for_websocket;
 
 /// The path prefix of the gateway.
 const PREFIX: &str = "/v3/";
@@ -82,7 +81,7 @@ struct Caller {
 pub struct Gateway(Arc<Inner>);
 
 struct Inner {
-    core: Core,
+    api: MemberApi,
     services: Services,
     /// Methods by their path below `/v3/`.
     methods: HashMap<&'static str, Method>,
@@ -96,7 +95,7 @@ impl std::fmt::Debug for Gateway {
 
 impl Gateway {
     /// Creates a gateway to `services`.
-    pub fn of(core: Core, services: Services) -> Self {
+    pub fn of(api: MemberApi, services: Services) -> Self {
         let pool =
             DescriptorPool::decode(kvorum_proto::DESCRIPTORS).expect("the build generates valid descriptors");
         let method = |row: &MethodInfo| Method {
@@ -111,7 +110,7 @@ impl Gateway {
         };
         let methods = routes().map(|(path, row)| (path, method(row))).collect();
         Gateway(Arc::new(Inner {
-            core,
+            api,
             services,
             methods,
         }))
@@ -174,8 +173,8 @@ impl Gateway {
             let requests = stream::Source::Body(body);
             return Ok(stream::respond(self.stream(method, caller, requests).await));
         }
-        let context = Context::of_http(&head.headers, &head.extensions, &self.0.core.handle)?;
-        let body = body_within(&self.0.core, self.body_bytes_max(), body, &context).await;
+        let context = Context::of_http(&head.headers, &head.extensions, &self.0.api.handle)?;
+        let body = body_within(&self.0.api, self.body_bytes_max(), body, &context).await;
         let refused = |failed: Failed| match method.is_write {
             true => failed.mark(Outcome::NotApplied),
             false => failed,
@@ -219,7 +218,7 @@ impl Gateway {
     /// Maximum size of a JSON request, in bytes. It is twice the limit for a protobuf request, to allow for field
     /// names, white space and base64 (which adds a third).
     fn body_bytes_max(&self) -> usize {
-        2 * (self.0.core.handle.limits().request_bytes_max + WIRE_OVERHEAD_BYTES)
+        2 * (self.0.api.handle.limits().request_bytes_max + WIRE_OVERHEAD_BYTES)
     }
 }
 

@@ -159,7 +159,7 @@ impl Gateway {
             }
         };
         let held = responses.held.take();
-        let chunks = self.0.core.reads.memory().chunks();
+        let chunks = self.0.api.reads.memory().chunks();
         let mut lines = Lines {
             responses,
             failed: Some(failed),

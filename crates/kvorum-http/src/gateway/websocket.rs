@@ -194,7 +194,7 @@ impl Client {
                 false => gateway.unary(method, caller, message).await?,
             }
         };
-        let mut body = gateway.0.core.reads.memory().send(response).into_body();
+        let mut body = gateway.0.api.reads.memory().send(response).into_body();
         // Each line is a message. A long line is sent in fragments.
         let (mut waiting, mut kind) = (Vec::new(), Data::Text);
         loop {

@@ -4,8 +4,8 @@
 //! a port. Other ports are called by names that a member cannot know, so they are checked only with `--host-whitelist`.
 
 use http::Request;
-use kvorum_api::core::Core;
 use kvorum_api::grpc::routes::OnLoopback;
+use kvorum_api::member::MemberApi;
 
 use crate::hosts::{host_of_url, is_from_secure_page, is_of_this_machine};
 use crate::rest::is_health_check;
@@ -14,10 +14,10 @@ use crate::rest::is_health_check;
 const RESERVED_DOMAINS: [&str; 2] = ["localhost", "internal"];
 
 /// Whether to refuse this plaintext request for the host name `host`.
-pub(super) fn refuses<B>(core: &Core, request: &Request<B>, host: &str) -> bool {
+pub(super) fn refuses<B>(api: &MemberApi, request: &Request<B>, host: &str) -> bool {
     let is_exempt =
         has_no_owner(host) || is_from_secure_page(request.headers()) || is_health_check(request.uri().path());
-    !is_exempt && applies(core, request) && !is_configured(core, host)
+    !is_exempt && applies(api, request) && !is_configured(api, host)
 }
 
 /// The text of the refusal.
@@ -28,13 +28,13 @@ pub(super) fn refusal(host: &str) -> String {
     )
 }
 
-fn applies<B>(core: &Core, request: &Request<B>) -> bool {
-    if !core.options.network.host_whitelist.is_empty() {
+fn applies<B>(api: &MemberApi, request: &Request<B>) -> bool {
+    if !api.options.network.host_whitelist.is_empty() {
         return true;
     }
-    core.options.etcd.identity.is_none()
+    api.options.etcd.identity.is_none()
         && request.extensions().get::<OnLoopback>().is_some()
-        && !core.handle.state().auth().is_enabled()
+        && !api.handle.state().auth().is_enabled()
 }
 
 /// Whether public DNS cannot have this name.
@@ -49,9 +49,9 @@ fn has_no_owner(host: &str) -> bool {
 }
 
 /// Whether a setting lists this name, or a member advertises it.
-fn is_configured(core: &Core, host: &str) -> bool {
-    let options = &core.options;
-    let status = core.handle.status();
+fn is_configured(api: &MemberApi, host: &str) -> bool {
+    let options = &api.options;
+    let status = api.handle.status();
     let of_members = status
         .cluster
         .members
@@ -59,7 +59,7 @@ fn is_configured(core: &Core, host: &str) -> bool {
         .flat_map(|member| &member.client_urls);
     let own_peer = options.peer_address().host;
     let mut entries = (options.network.host_whitelist.iter())
-        .chain(&options.surfaces.cors)
+        .chain(&options.compat.cors)
         .chain(&options.network.advertise_client)
         .chain([&own_peer])
         .chain(of_members);

@@ -4,15 +4,15 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use http::{Response, StatusCode};
 use kvorum_api::condition::{Check, Condition, Present};
-use kvorum_api::core::Core;
-use kvorum_api::core::primary::PROBE_TIMEOUT;
+use kvorum_api::member::MemberApi;
+use kvorum_api::member::primary::PROBE_TIMEOUT;
 use kvorum_api::names::{alarm_name, leader_name, state_name};
 use kvorum_api::replica::local::StateError;
 use kvorum_api::time::rfc_3339;
 use kvorum_model::{Error, KeyRange, RangeRequest};
-use kvorum_node::Readiness;
 use kvorum_port::http::Phase;
 use kvorum_port::plain;
+use kvorum_replica::Readiness;
 use serde::Serialize;
 use tonic::body::Body;
 
@@ -33,10 +33,10 @@ struct HealthBody {
 /// Returns 200 while this member can serve a local read, even without a quorum. With the option `health_as_etcd`,
 /// returns 200 only if a linearizable read succeeds and no alarm is active. Supports etcd's query parameters
 /// `exclude=ALARM` and `serializable=true`.
-pub(super) async fn health(core: &Core, query: &str) -> Response<Body> {
+pub(super) async fn health(api: &MemberApi, query: &str) -> Response<Body> {
     let query = parameters(query);
     let is_local = query.iter().find(|(name, _)| *name == "serializable") == Some(&("serializable", "true"));
-    let status = core.handle.status();
+    let status = api.handle.status();
 
     let is_excluded = |present: &Present| {
         let alarm = present.condition.row().alarm;
@@ -47,23 +47,23 @@ pub(super) async fn health(core: &Core, query: &str) -> Response<Body> {
     } else {
         Check::Health
     };
-    let failing = core
+    let failing = api
         .conditions()
         .failing(check)
         .find(|present| !is_excluded(present));
     // With `serializable=true`, this is the liveness probe of many installers.
     let local = if is_local {
-        store_works(core)
+        store_works(api)
     } else {
-        local_read(core)
+        local_read(api)
     };
     let mut serves = local.is_ok();
     let mut failure = failing
         .map(health_reason)
         .or_else(|| local.err().map(|why| format!("RANGE ERROR:{why}")));
-    if core.options.surfaces.health_as_etcd {
+    if api.options.compat.health_as_etcd {
         if failure.is_none() && !is_local {
-            let confirmed = linearizable_read(core).await;
+            let confirmed = linearizable_read(api).await;
             failure = confirmed.err().map(|why| format!("RANGE ERROR:{why}"));
         }
         serves = failure.is_none();
@@ -72,13 +72,13 @@ pub(super) async fn health(core: &Core, query: &str) -> Response<Body> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let is_healthy = failure.is_none();
     match serves {
-        true => core.metrics.health_successes.add_one(),
-        false => core.metrics.health_failures.add_one(),
+        true => api.metrics.health_successes.add_one(),
+        false => api.metrics.health_failures.add_one(),
     }
     let body = HealthBody {
         status: if is_healthy { "healthy" } else { "degraded" },
         state: state_name(&status),
-        leader_id: leader_name(&status, &core.handle.identity().founders),
+        leader_id: leader_name(&status, &api.handle.identity().founders),
         timestamp: rfc_3339(now.map_or(0, |since| since.as_secs())),
         health: if is_healthy { "true" } else { "false" },
         reason: failure.unwrap_or_default(),
@@ -92,8 +92,8 @@ pub(super) async fn health(core: &Core, query: &str) -> Response<Body> {
 }
 
 /// Returns 200 at a ready member of the primary, and otherwise 503 with the reason.
-pub(super) async fn primary(core: &Core) -> Response<Body> {
-    match core.check_primary().await {
+pub(super) async fn primary(api: &MemberApi) -> Response<Body> {
+    match api.check_primary().await {
         Ok(()) => plain(200, "ok\n"),
         Err(why) => plain(503, format!("{why}\n")),
     }
@@ -111,21 +111,21 @@ fn health_reason(Present { condition, detail }: Present) -> String {
 }
 
 /// Checks that this member serves local reads.
-fn local_read(core: &Core) -> Result<(), String> {
-    if !core.handle.is_ready_for(Readiness::LocalOnly) {
-        return Err(core.handle.why_not_ready());
+fn local_read(api: &MemberApi) -> Result<(), String> {
+    if !api.handle.is_ready_for(Readiness::LocalOnly) {
+        return Err(api.handle.why_not_ready());
     }
-    store_works(core)
+    store_works(api)
 }
 
 /// Reads one key of this member's own state. The result is not shown, so the member need not have caught up.
-fn store_works(core: &Core) -> Result<(), String> {
-    passes(core, Check::LocalRead)?;
+fn store_works(api: &MemberApi) -> Result<(), String> {
+    passes(api, Check::LocalRead)?;
     let read = RangeRequest {
         range: KeyRange::point("health"),
         ..RangeRequest::default()
     };
-    match core.handle.state().range(&read, usize::MAX) {
+    match api.handle.state().range(&read, usize::MAX) {
         // The CORRUPT alarm has its own health check, so a read refused because of that alarm is no failure here.
         Ok(_) | Err(StateError::Refused(Error::Corrupt)) => Ok(()),
         Err(error) => Err(error.to_string()),
@@ -163,11 +163,11 @@ impl Probe {
 
     /// Runs the health checks. A non-empty `only` selects a single check by name. Responds with `ok`, or with 503 and
     /// one line per check. `?verbose` lists the checks on success, too. `?exclude=NAME` skips a check.
-    pub(super) async fn answer(self, core: &Core, only: &str, query: &str) -> Response<Body> {
+    pub(super) async fn answer(self, api: &MemberApi, only: &str, query: &str) -> Response<Body> {
         if !only.is_empty() && !self.checks().contains(&only) {
             return dist_kv::no_such_page();
         }
-        if self == Probe::Readyz && *core.phase.borrow() > Phase::Serving {
+        if self == Probe::Readyz && *api.phase.borrow() > Phase::Serving {
             return plain(503, "this member is stopping\n");
         }
         let parameters = parameters(query);
@@ -184,12 +184,12 @@ impl Probe {
             }
             let result = match self {
                 // A restart ends no condition, and would make the rebuild of a damaged store begin again.
-                Probe::Livez if passes(core, Check::LocalRead).is_err() => Ok(()),
-                Probe::Livez => store_works(core),
-                Probe::Readyz => perform(core, check).await,
+                Probe::Livez if passes(api, Check::LocalRead).is_err() => Ok(()),
+                Probe::Livez => store_works(api),
+                Probe::Readyz => perform(api, check).await,
             };
             let endpoint = if self == Probe::Livez { "livez" } else { "readyz" };
-            core.metrics.note_health_check(endpoint, check, result.is_ok());
+            api.metrics.note_health_check(endpoint, check, result.is_ok());
             match result {
                 Ok(()) => lines.push_str(&format!("[+]{check} ok\n")),
                 Err(why) => {
@@ -207,16 +207,16 @@ impl Probe {
 }
 
 /// Checks that a quorum confirms a read in time.
-async fn linearizable_read(core: &Core) -> Result<(), String> {
-    passes(core, Check::LinearizableRead)?;
-    let deadline = core.handle.deadline(Some(PROBE_TIMEOUT));
-    let confirmed = core.handle.read_barrier(deadline).await;
+async fn linearizable_read(api: &MemberApi) -> Result<(), String> {
+    passes(api, Check::LinearizableRead)?;
+    let deadline = api.handle.deadline(Some(PROBE_TIMEOUT));
+    let confirmed = api.handle.read_barrier(deadline).await;
     confirmed.map_err(|error| error.to_string())
 }
 
 /// Fails with the first condition that fails a check of `/readyz`.
-fn passes(core: &Core, check: Check) -> Result<(), String> {
-    let Some(Present { condition, detail }) = core.conditions().failing(check).next() else {
+fn passes(api: &MemberApi, check: Check) -> Result<(), String> {
+    let Some(Present { condition, detail }) = api.conditions().failing(check).next() else {
         return Ok(());
     };
     Err(match (condition, condition.row().alarm) {
@@ -227,12 +227,12 @@ fn passes(core: &Core, check: Check) -> Result<(), String> {
     })
 }
 
-async fn perform(core: &Core, check: &str) -> Result<(), String> {
-    let status = core.handle.status();
+async fn perform(api: &MemberApi, check: &str) -> Result<(), String> {
+    let status = api.handle.status();
     match check {
-        "serializable_read" => passes(core, Check::LocalRead).and_then(|()| local_read(core)),
-        "linearizable_read" => linearizable_read(core).await,
-        "data_corruption" => passes(core, Check::Corruption),
+        "serializable_read" => passes(api, Check::LocalRead).and_then(|()| local_read(api)),
+        "linearizable_read" => linearizable_read(api).await,
+        "data_corruption" => passes(api, Check::Corruption),
         "non_learner" if status.configuration.is_voter(status.id) => Ok(()),
         "non_learner" => Err("not supported for learner".to_owned()),
         _ => unreachable!("`Probe::checks` lists only the checks above"),

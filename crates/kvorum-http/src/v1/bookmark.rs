@@ -6,7 +6,7 @@
 
 use std::fmt;
 
-use kvorum_api::core::Core;
+use kvorum_api::member::MemberApi;
 use kvorum_model::Revision;
 use kvorum_mvcc::site::Position;
 
@@ -18,10 +18,10 @@ pub(super) struct Bookmark {
 
 impl Bookmark {
     /// The bookmark of a revision that this member has applied.
-    pub(super) fn at(core: &Core, revision: Revision) -> Bookmark {
+    pub(super) fn at(api: &MemberApi, revision: Revision) -> Bookmark {
         Bookmark {
             revision,
-            position: core.handle.state().position(),
+            position: api.handle.state().position(),
         }
     }
 
@@ -42,8 +42,8 @@ impl Bookmark {
     }
 
     /// Whether this member's history provably contains the bookmark. A member that lags says no, so call it after a read barrier.
-    pub(super) fn is_known(&self, core: &Core) -> bool {
-        let state = core.handle.state();
+    pub(super) fn is_known(&self, api: &MemberApi) -> bool {
+        let state = api.handle.state();
         state.has_applied(self.position) && self.revision <= state.facts().revision
     }
 }

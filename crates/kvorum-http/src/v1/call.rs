@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use http::request::Parts;
 use kvorum_api::context::Context;
-use kvorum_api::core::Core;
-use kvorum_api::core::access::reads::Answered;
 use kvorum_api::grpc::routes::Services;
+use kvorum_api::member::MemberApi;
+use kvorum_api::member::access::reads::Answered;
 use kvorum_api::methods::rpc::Rpc;
 use kvorum_api::rpc;
 use kvorum_model::{Command, RangeRequest, RangeResponse, Reply, Revision};
@@ -16,7 +16,7 @@ use super::query::Query;
 use crate::calls::Caller;
 
 pub(super) struct Call<'a> {
-    pub(super) core: &'a Core,
+    pub(super) api: &'a MemberApi,
     pub(super) services: &'a Services,
     pub(super) head: &'a Parts,
     pub(super) context: Context,
@@ -34,9 +34,9 @@ pub(super) struct Written {
 impl Call<'_> {
     /// Proposes a command, which the metrics count as a call of `method`.
     pub(super) async fn write(&self, method: Rpc, command: Command) -> Result<Written, Status> {
-        let Call { core, context, .. } = self;
-        let write = async { Ok(core.write(context, command).await?) };
-        let answer = core.counted(method, write).await?.into_inner();
+        let Call { api, context, .. } = self;
+        let write = async { Ok(api.write(context, command).await?) };
+        let answer = api.counted(method, write).await?.into_inner();
         Ok(Written {
             revision: answer.revision,
             reply: answer.reply,
@@ -59,10 +59,10 @@ impl Call<'_> {
 
 /// Reads a few keys.
 pub(super) async fn read(
-    core: &Core,
+    api: &MemberApi,
     context: &Context,
     request: RangeRequest,
 ) -> Result<Answered<RangeResponse>, Status> {
-    let read = async { Ok(core.read(context, request).await?.into_first()) };
-    Ok(core.counted(rpc!("KV/Range"), read).await?.into_inner())
+    let read = async { Ok(api.read(context, request).await?.into_first()) };
+    Ok(api.counted(rpc!("KV/Range"), read).await?.into_inner())
 }

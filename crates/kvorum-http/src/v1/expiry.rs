@@ -11,8 +11,8 @@ use bytes::Bytes;
 use kvorum_api::rpc;
 use kvorum_model::Command;
 use kvorum_model::limits::lease_ttl_s_min;
-use kvorum_node::LeaseAsk;
 use kvorum_proto::EtcdError;
+use kvorum_replica::LeaseAsk;
 use tonic::Status;
 
 use super::call::Call;
@@ -43,15 +43,15 @@ pub(super) async fn lease_for(call: &Call<'_>, key: &Bytes, ttl_s: i64) -> Resul
 
 /// Returns whether the lease with this ID is usable.
 async fn grant_or_renew(call: &Call<'_>, key: &Bytes, ttl_s: i64, id: i64) -> Result<bool, Status> {
-    let Call { core, context, .. } = call;
-    let mut has_other_keys = core.lease_has_other_keys(id, key).await?;
+    let Call { api, context, .. } = call;
+    let mut has_other_keys = api.lease_has_other_keys(id, key).await?;
     if has_other_keys.is_none() {
         let grant = Command::LeaseGrant { id, ttl_s };
         match call.write(rpc!("Lease/LeaseGrant"), grant).await {
             Ok(_) => return Ok(true),
             // Another put of the key was faster.
             Err(status) if EtcdError::AlreadyExists.is_in(status.message()) => {
-                has_other_keys = core.lease_has_other_keys(id, key).await?;
+                has_other_keys = api.lease_has_other_keys(id, key).await?;
             }
             Err(status) => return Err(status),
         }
@@ -60,13 +60,13 @@ async fn grant_or_renew(call: &Call<'_>, key: &Bytes, ttl_s: i64, id: i64) -> Re
         return Ok(false);
     }
 
-    core.may_renew(context, id).await?;
-    let renewed = core
+    api.may_renew(context, id).await?;
+    let renewed = api
         .handle
         .ask_lease(LeaseAsk::KeepAlive, id, context.deadline)
         .await?;
     // Clients of gRPC can choose IDs, so the lease may have another TTL.
-    let ttl_s_min = lease_ttl_s_min(core.handle.state().cluster().election_timeout_ms);
+    let ttl_s_min = lease_ttl_s_min(api.handle.state().cluster().election_timeout_ms);
     Ok(renewed.ttl_s == ttl_s.max(ttl_s_min))
 }
 

@@ -5,7 +5,7 @@ use http::header::{CONTENT_RANGE, CONTENT_TYPE, ETAG};
 use http::{HeaderValue, Response, StatusCode};
 use http_body_util::Full;
 use kvorum_api::context::Context;
-use kvorum_api::core::access::reads::Answered;
+use kvorum_api::member::access::reads::Answered;
 use kvorum_api::methods::rpc::Rpc;
 use kvorum_api::replica::need::Need;
 use kvorum_api::rpc;
@@ -28,7 +28,7 @@ pub(super) async fn get(call: &Call<'_>) -> Answer {
         revision: call.query.positive("revision")?.unwrap_or(0),
         ..RangeRequest::default()
     };
-    let Answered { mut seen, held } = read(call.core, &call.context, request).await?;
+    let Answered { mut seen, held } = read(call.api, &call.context, request).await?;
     let Some(kv) = seen.answer.kvs.pop() else {
         return Err(Failure::new(Kind::NotFound, "the key does not exist").at(seen.revision));
     };
@@ -94,15 +94,15 @@ async fn prepare_expiry(
     };
     if *precondition == Precondition::default() {
         // Without a precondition, the caller needs no permission to read the key.
-        call.core.handle.require(Need::STATE, context.deadline).await?;
-        call.core.barrier(&context).await?;
+        call.api.handle.require(Need::STATE, context.deadline).await?;
+        call.api.barrier(&context).await?;
     } else {
         let request = RangeRequest {
             range: KeyRange::point(key.clone()),
             keys_only: true,
             ..RangeRequest::default()
         };
-        let seen = read(call.core, &context, request).await?.seen;
+        let seen = read(call.api, &context, request).await?.seen;
         let mod_revision = seen.answer.kvs.first().map_or(0, |kv| kv.mod_revision);
         if !precondition.meets_if_match(mod_revision) || !precondition.meets_if_none_match(mod_revision) {
             return Err(Failure::from(Failed::Precondition).at(seen.revision));

@@ -4,7 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use bytes::Bytes;
 use kvorum_api::context::Context;
-use kvorum_api::core::access::reads::Answered;
+use kvorum_api::member::access::reads::Answered;
 use kvorum_api::rpc;
 use kvorum_model::{Error, KeyRange, KeyValue, RangeRequest, Revision};
 use kvorum_proto::status_of;
@@ -36,7 +36,7 @@ impl PageToken {
 }
 
 pub(super) async fn page(call: &Call<'_>) -> Answer {
-    let core = call.core;
+    let api = call.api;
     let context = Context {
         in_parts: true,
         ..call.context.clone()
@@ -49,19 +49,19 @@ pub(super) async fn page(call: &Call<'_>) -> Answer {
     let asked_revision = request.revision;
 
     let read = async {
-        let list = core.read(&context, request).await;
+        let list = api.read(&context, request).await;
         let has_caught_up = list
             .as_ref()
             .err()
             .is_none_or(|error| error.refusal() == Some(&Error::FutureRevision));
-        if has_caught_up && token.is_some_and(|token| !token.bookmark.is_known(core)) {
+        if has_caught_up && token.is_some_and(|token| !token.bookmark.is_known(api)) {
             // The cluster no longer has the state of the earlier pages, just as after a compaction.
             return Err(status_of(&Error::Compacted));
         }
         Ok(list?)
     };
     // A page is the first part of the rest of the list. That bounds its size, and saves counting the other keys.
-    let list = core.counted(rpc!("KV/Range"), read).await?.into_inner();
+    let list = api.counted(rpc!("KV/Range"), read).await?.into_inner();
     let is_last_part = list.is_whole();
     let Answered { seen, held } = list.into_first();
     let revision = if asked_revision > 0 {
@@ -74,7 +74,7 @@ pub(super) async fn page(call: &Call<'_>) -> Answer {
 
     let has_more = !is_last_part || records.len() < part.len();
     let next = has_more.then(|| PageToken {
-        bookmark: Bookmark::at(core, revision),
+        bookmark: Bookmark::at(api, revision),
         after: records.last().expect("only the last part is empty").key.clone(),
     });
     Ok(holding(in_json_text(body_of(revision, records, next)), held))

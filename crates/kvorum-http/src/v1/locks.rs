@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use kvorum_api::context::Context;
-use kvorum_api::core::Core;
-use kvorum_api::core::access::admission::Admission;
+use kvorum_api::member::MemberApi;
+use kvorum_api::member::access::admission::Admission;
 use kvorum_api::replica::need::Need;
 use kvorum_model::{KeyRange, KeyValue, RangeRequest, Revision, SortOrder, SortTarget};
 use kvorum_proto::Outcome;
@@ -106,7 +106,7 @@ fn in_doubt(failure: Failure) -> Failure {
 
 /// Reads the queue for a request, which may wait for longer than its token lives.
 struct Contender<'a> {
-    core: &'a Core,
+    api: &'a MemberApi,
     admission: Admission,
     place: Place,
 }
@@ -114,11 +114,11 @@ struct Contender<'a> {
 impl<'a> Contender<'a> {
     /// Refuses a request that cannot succeed, so that it need not join the queue.
     async fn admit(call: &Call<'a>, place: Place, wait: Duration) -> Result<Contender<'a>, Failure> {
-        let core = call.core;
-        core.handle.require(Need::STATE, call.context.deadline).await?;
+        let api = call.api;
+        api.handle.require(Need::STATE, call.context.deadline).await?;
         let contender = Contender {
-            core,
-            admission: core.admit(&call.context, place.queue.clone()).await?,
+            api,
+            admission: api.admit(&call.context, place.queue.clone()).await?,
             place,
         };
         if wait.is_zero()
@@ -132,7 +132,7 @@ impl<'a> Contender<'a> {
     /// Returns as soon as `wait` has passed and the caller cannot get the lock.
     async fn give_up(&self, wait: Duration) -> Failure {
         tokio::time::sleep(wait).await;
-        let deadline = self.core.handle.deadline(None);
+        let deadline = self.api.handle.deadline(None);
         let look = async {
             loop {
                 tokio::time::sleep(POLL_INTERVAL).await;
@@ -200,7 +200,7 @@ impl<'a> Contender<'a> {
 
     async fn has_lease(&self) -> Result<bool, Failure> {
         let Place { lease, key, .. } = &self.place;
-        Ok(self.core.lease_has_other_keys(lease.0, key).await?.is_some())
+        Ok(self.api.lease_has_other_keys(lease.0, key).await?.is_some())
     }
 
     /// The caller's key at a revision that this member has applied; 0 means now.
@@ -216,12 +216,12 @@ impl<'a> Contender<'a> {
     async fn first_of(&self, request: RangeRequest) -> Result<Option<KeyValue>, Failure> {
         let context = Context {
             local: request.revision > 0,
-            ..self.admission.next_step(self.core)?
+            ..self.admission.next_step(self.api)?
         };
         let request = RangeRequest {
             keys_only: true,
             ..request
         };
-        Ok(read(self.core, &context, request).await?.seen.answer.kvs.pop())
+        Ok(read(self.api, &context, request).await?.seen.answer.kvs.pop())
     }
 }

@@ -16,10 +16,10 @@ use http::{HeaderValue, Response};
 use http_body::Frame;
 use http_body_util::{Full, StreamBody};
 use kvorum_api::context::Context;
-use kvorum_api::core::Core;
 use kvorum_api::errors::Cause;
 use kvorum_api::fair::for_this_connection;
 use kvorum_api::grpc::streamed::leaderless;
+use kvorum_api::member::MemberApi;
 use kvorum_api::memory::budget::Held;
 use kvorum_api::replica::watching::{MayWatch, StreamAnswers, StreamRequests};
 use kvorum_api::rpc;
@@ -56,7 +56,7 @@ enum Next {
 const COMPACTED: Next = Next::Reset("compacted");
 
 pub(super) async fn open(call: &Call<'_>) -> Answer {
-    let core = call.core;
+    let api = call.api;
     let range = range_of(call)?;
     let last_id = call.head.headers.get(LAST_EVENT_ID);
     let last_id = last_id.map_or("", |id| id.to_str().unwrap_or("?"));
@@ -66,12 +66,12 @@ pub(super) async fn open(call: &Call<'_>) -> Answer {
     };
 
     let start = async {
-        let may_watch = admit(core, &context, &range).await?;
-        let (requests, answers) = core.watch.open_within(core.reads.memory().events());
+        let may_watch = admit(api, &context, &range).await?;
+        let (requests, answers) = api.watch.open_within(api.reads.memory().events());
         answers.accept_large();
         let (events, pieces) = Events::new();
         let stream = Stream {
-            core: core.clone(),
+            api: api.clone(),
             context,
             range,
             may_watch,
@@ -79,15 +79,15 @@ pub(super) async fn open(call: &Call<'_>) -> Answer {
             answers,
             events,
         };
-        tokio::spawn(for_this_connection(stream.run(first_step(core, last_id))));
+        tokio::spawn(for_this_connection(stream.run(first_step(api, last_id))));
         Ok(ReceiverStream::new(pieces))
     };
-    match core.streamed(rpc!("Watch/Watch"), false, start).await {
+    match api.streamed(rpc!("Watch/Watch"), false, start).await {
         Ok(pieces) => {
             let frames = pieces.into_inner().map(|piece| piece.map(Frame::data));
             let response = as_stream(Body::new(StreamBody::new(frames)));
             // A client that does not read is disconnected when the memory for keys or for changes runs out.
-            let memory = core.reads.memory();
+            let memory = api.reads.memory();
             let response = holding(response, Some(Held::within(memory.responses())));
             Ok(holding(response, Some(Held::within(memory.events()))))
         }
@@ -122,18 +122,18 @@ fn read_of(range: &KeyRange) -> RangeRequest {
 }
 
 /// Checks the permission, and waits until this member has all acknowledged writes, so that no copy goes back in time.
-async fn admit(core: &Core, context: &Context, range: &KeyRange) -> Result<MayWatch, Status> {
-    core.handle.require_changes(true)?;
-    core.prepare_read(context, |_| read_of(range).validate()).await?;
-    let permitted = core.may_watch(context, range).await;
+async fn admit(api: &MemberApi, context: &Context, range: &KeyRange) -> Result<MayWatch, Status> {
+    api.handle.require_changes(true)?;
+    api.prepare_read(context, |_| read_of(range).validate()).await?;
+    let permitted = api.may_watch(context, range).await;
     permitted.map_err(|error| status_of(&error))
 }
 
-fn first_step(core: &Core, last_id: &str) -> Next {
+fn first_step(api: &MemberApi, last_id: &str) -> Next {
     match last_id {
         "" => Next::Reset("start"),
         INCOMPLETE => Next::Reset("interrupted"),
-        id => match Bookmark::parse(id).filter(|bookmark| bookmark.is_known(core)) {
+        id => match Bookmark::parse(id).filter(|bookmark| bookmark.is_known(api)) {
             Some(bookmark) => Next::After(bookmark.revision),
             None => Next::Reset("other-history"),
         },
@@ -153,19 +153,19 @@ fn as_stream(body: Body) -> Response<Body> {
 }
 
 /// Waits until this member can no longer keep a copy up to date.
-async fn end_of_service(core: Core, accepts_stale: bool) -> Status {
-    let mut phase = core.phase.clone();
+async fn end_of_service(api: MemberApi, accepts_stale: bool) -> Status {
+    let mut phase = api.phase.clone();
     tokio::select! {
-        () = leaderless(&core) => Cause::NoLeader.of_read().into(),
-        why = core.handle.end_of_changes(true) => why,
-        why = core.handle.stall_changed(false), if !accepts_stale => why,
-        why = core.handle.demoted() => why,
+        () = leaderless(&api) => Cause::NoLeader.of_read().into(),
+        why = api.handle.end_of_changes(true) => why,
+        why = api.handle.stall_changed(false), if !accepts_stale => why,
+        why = api.handle.demoted() => why,
         _ = phase.wait_for(|phase| *phase >= Phase::Draining) => Cause::Stopped.of_read().into(),
     }
 }
 
 struct Stream {
-    core: Core,
+    api: MemberApi,
     context: Context,
     range: KeyRange,
     may_watch: MayWatch,
@@ -177,7 +177,7 @@ struct Stream {
 impl Stream {
     async fn run(mut self, first: Next) {
         let closed = self.events.closed();
-        let end = end_of_service(self.core.clone(), self.context.local);
+        let end = end_of_service(self.api.clone(), self.context.local);
         let failure = tokio::select! {
             biased;
             () = closed => return,
@@ -190,7 +190,7 @@ impl Stream {
     async fn serve(&mut self, mut next: Next) -> Result<Infallible, Failure> {
         if let Next::After(revision) = next {
             // A client that resumes learns at once that it is connected.
-            self.events.mark("heartbeat", Bookmark::at(&self.core, revision));
+            self.events.mark("heartbeat", Bookmark::at(&self.api, revision));
         }
         loop {
             next = match next {
@@ -214,13 +214,13 @@ impl Stream {
         self.events.flush().await;
 
         let context = Context {
-            deadline: self.core.handle.deadline(None),
+            deadline: self.api.handle.deadline(None),
             // This member has caught up at the start of the stream, and later changes follow the keys.
             local: true,
             in_parts: true,
             ..self.context.clone()
         };
-        let list = self.core.read(&context, read_of(&self.range)).await?;
+        let list = self.api.read(&context, read_of(&self.range)).await?;
         let revision = list.revision();
         let mut parts = list.into_parts();
         while let Some(part) = parts.next().await {
@@ -230,7 +230,7 @@ impl Stream {
                 self.events.key(kv).await;
             }
         }
-        self.events.mark("ready", Bookmark::at(&self.core, revision));
+        self.events.mark("ready", Bookmark::at(&self.api, revision));
         Ok(revision)
     }
 
@@ -250,7 +250,7 @@ impl Stream {
             let outputs = tokio::select! {
                 outputs = poll_fn(|context| self.answers.poll(context)) => outputs,
                 _ = heartbeats.tick() => {
-                    self.events.mark("heartbeat", Bookmark::at(&self.core, revision));
+                    self.events.mark("heartbeat", Bookmark::at(&self.api, revision));
                     // The next heartbeat gets a newer ID, so that the client of a quiet prefix can resume after a compaction.
                     self.requests.progress().await;
                     continue;
@@ -276,7 +276,7 @@ impl Stream {
 
     /// Sends whole revisions, and returns the last one.
     async fn send_revisions(&mut self, changes: &[Event]) -> Revision {
-        self.core.metrics.events.add(changes.len() as u64);
+        self.api.metrics.events.add(changes.len() as u64);
         let mut revision = 0;
         for (at, change) in changes.iter().enumerate() {
             revision = change.kv.mod_revision;
@@ -285,7 +285,7 @@ impl Stream {
                 .get(at + 1)
                 .is_none_or(|next| next.kv.mod_revision != revision)
             {
-                self.events.finish_revision(Bookmark::at(&self.core, revision));
+                self.events.finish_revision(Bookmark::at(&self.api, revision));
             }
         }
         revision
@@ -297,24 +297,24 @@ impl Stream {
         while !large.is_done() {
             let read = move || (large.next(PART_BYTES), large);
             let changes;
-            (changes, large) = self.core.reads.on_thread(read).await?;
+            (changes, large) = self.api.reads.on_thread(read).await?;
             // The client resumes before this revision, and learns then if it is compacted.
             let changes = changes.map_err(|error| {
                 let text = format!("cannot read the changes of a large revision: {error}; resume the stream");
                 Failure::new(Kind::Unavailable, text)
             })?;
 
-            self.core.metrics.events.add(changes.len() as u64);
+            self.api.metrics.events.add(changes.len() as u64);
             let bytes = changes
                 .iter()
                 .map(|change| change.kv.key.len() + change.kv.value.len());
-            let _reserved = self.core.reads.memory().events().charge(bytes.sum());
+            let _reserved = self.api.reads.memory().events().charge(bytes.sum());
             for change in &changes {
                 revision = change.kv.mod_revision;
                 self.events.change(change).await;
             }
         }
-        self.events.finish_revision(Bookmark::at(&self.core, revision));
+        self.events.finish_revision(Bookmark::at(&self.api, revision));
         Ok(revision)
     }
 }

@@ -10,7 +10,7 @@ use crate::exchange::{Account, Accounts};
 use crate::layout::corrupt;
 use crate::records::{Fields, put_bytes, put_count};
 use crate::site::codec::Coded;
-use crate::site::{Card, Changes, Order, Position, Site};
+use crate::site::{Changes, Order, Position, Site, SiteInfo};
 use crate::state::Settings;
 
 const CHANGES: u8 = 1;
@@ -215,7 +215,7 @@ impl SiteStep {
 
     fn read(kind: u8, fields: &mut Fields<'_>) -> Result<SiteStep, StoreError> {
         Ok(match kind {
-            ADOPT => SiteStep::Adopt(Card::read(fields)?),
+            ADOPT => SiteStep::Adopt(SiteInfo::read(fields)?),
             COPY => {
                 let mut changes = Changes::read(fields)?;
                 changes.read_authors(fields)?;
@@ -233,7 +233,7 @@ impl SiteStep {
             }),
             STAGE => SiteStep::Stage(fields.u64()?, fields.bytes()?),
             INSTALL => SiteStep::Install(Provenance {
-                card: Card::read(fields)?,
+                card: SiteInfo::read(fields)?,
                 unix_ms: fields.u64()?,
             }),
             _ => return Err(corrupt("the kind of a standby's step")),

@@ -1,7 +1,7 @@
 //! The replicated state of a standby, and the steps that change it. Its *source* is a running etcd, or another [site](crate::site).
 //!
 //! Until its promotion, such a cluster changes its keys, leases, history and users only by [`Step`]s. The leader learns them from
-//! the source (`kvorum-follow`). `docs/design/standby.md` explains the protocol.
+//! the source (`kvorum-standby`). `docs/design/standby.md` explains the protocol.
 //!
 //! ```text
 //! m f          → Following
@@ -20,7 +20,7 @@ pub(crate) use self::codec::Part;
 use crate::exchange::Accounts;
 use crate::layout::META;
 use crate::records::{Write, id_key, prefixed};
-use crate::site::{Card, Changes, Order, Position, Site};
+use crate::site::{Changes, Order, Position, Site, SiteInfo};
 use crate::state::Settings;
 
 pub(crate) const FOLLOWING_KEY: Bytes = Bytes::from_static(&[META, b'f']);
@@ -175,7 +175,7 @@ pub enum Step {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SiteStep {
     /// The source describes itself so. A standby with revisions that the source has abandoned is fenced instead.
-    Adopt(Card),
+    Adopt(SiteInfo),
     /// The next revisions of the source. Stops the standby unless they go on from its history.
     Copy(Changes),
     /// The standby has all that the source had at one moment. Stops it unless the two are equal.
@@ -190,7 +190,7 @@ pub enum SiteStep {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Provenance {
     /// The source, right before the snapshot. A site that is forced right after it must know whom to fence.
-    pub card: Card,
+    pub card: SiteInfo,
     /// The snapshot was asked for at this Unix time, in ms.
     pub unix_ms: u64,
 }

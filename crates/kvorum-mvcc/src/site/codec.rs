@@ -5,8 +5,8 @@ use kvorum_store::StoreError;
 
 use super::authors::Author;
 use super::{
-    Call, Card, Changes, Lineage, Order, Other, Page, Position, Progress, Reign, Relation, Rest, Role, Seal,
-    Site, Wish,
+    Call, Changes, Lineage, Order, Other, Page, Position, Progress, Reign, Relation, Rest, Role, Seal, Site,
+    SiteInfo, Wish,
 };
 use crate::follow::codec::{
     put_accounts, put_event, put_lease, put_list, read_accounts, read_event, read_lease,
@@ -41,7 +41,7 @@ macro_rules! message {
     )*};
 }
 
-message!(Call, Card, Page, Wish);
+message!(Call, SiteInfo, Page, Wish);
 
 fn put_option<T>(out: &mut Vec<u8>, value: Option<&T>, put: impl Fn(&mut Vec<u8>, &T)) {
     out.push(u8::from(value.is_some()));
@@ -191,7 +191,7 @@ impl Coded for Site {
     }
 }
 
-impl Coded for Card {
+impl Coded for SiteInfo {
     fn put(&self, out: &mut Vec<u8>) {
         out.put_u32_le(self.id);
         put_urls(out, &self.urls);
@@ -203,8 +203,8 @@ impl Coded for Card {
         put_list(out, &self.others, |out, other| other.put(out));
     }
 
-    fn read(fields: &mut Fields<'_>) -> Result<Card, StoreError> {
-        Ok(Card {
+    fn read(fields: &mut Fields<'_>) -> Result<SiteInfo, StoreError> {
+        Ok(SiteInfo {
             id: fields.u32()?,
             urls: fields.list(Fields::text)?,
             revision: fields.i64()?,
@@ -251,11 +251,11 @@ impl Coded for Call {
     fn read(fields: &mut Fields<'_>) -> Result<Call, StoreError> {
         Ok(match fields.u8()? {
             1 => Call::Describe,
-            2 => Call::Enrol(Card::read(fields)?),
-            3 => Call::Rehearse(Card::read(fields)?),
+            2 => Call::Enrol(SiteInfo::read(fields)?),
+            3 => Call::Rehearse(SiteInfo::read(fields)?),
             4 => Call::Seal(Seal::read(fields)?),
             5 => Call::Unseal(Seal::read(fields)?),
-            6 => Call::Announce(Card::read(fields)?),
+            6 => Call::Announce(SiteInfo::read(fields)?),
             _ => return Err(corrupt("the kind of a site's call")),
         })
     }
@@ -301,27 +301,27 @@ impl Coded for Order {
     fn read(fields: &mut Fields<'_>) -> Result<Order, StoreError> {
         Ok(match fields.u8()? {
             1 => Order::Attach,
-            2 => Order::Enrol(Card::read(fields)?),
+            2 => Order::Enrol(SiteInfo::read(fields)?),
             3 => Order::Seal {
                 seal: Seal::read(fields)?,
                 unix_ms: fields.u64()?,
             },
             4 => Order::Unseal(Seal::read(fields)?),
             5 => Order::Announce {
-                card: Card::read(fields)?,
+                card: SiteInfo::read(fields)?,
                 unix_ms: fields.u64()?,
             },
-            6 => Order::Note(Card::read(fields)?),
+            6 => Order::Note(SiteInfo::read(fields)?),
             7 => Order::Force {
                 attempt: fields.u32()?,
                 unix_ms: fields.u64()?,
                 is_detached: fields.u8()? != 0,
             },
             8 => Order::Yield {
-                rival: Card::read(fields)?,
+                rival: SiteInfo::read(fields)?,
                 unix_ms: fields.u64()?,
             },
-            9 => Order::Rejoin(Card::read(fields)?),
+            9 => Order::Rejoin(SiteInfo::read(fields)?),
             10 => Order::Forget(fields.u32()?),
             _ => return Err(corrupt("the kind of a site's order")),
         })
@@ -443,7 +443,7 @@ impl Coded for Page {
 
     fn read(fields: &mut Fields<'_>) -> Result<Page, StoreError> {
         let mut page = Page {
-            card: Card::read(fields)?,
+            card: SiteInfo::read(fields)?,
             progress: match fields.u8()? {
                 0 => Progress::None,
                 1 => Progress::Gap,

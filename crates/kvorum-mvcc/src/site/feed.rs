@@ -9,7 +9,7 @@ use kvorum_store::Store;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::chain::{Chain, Checkpoint, checkpoints};
-use super::{Card, Position, Role, SiteId};
+use super::{Position, Role, SiteId, SiteInfo};
 use crate::author::Author;
 use crate::exchange::Accounts;
 use crate::features::AUTHORS;
@@ -41,7 +41,7 @@ pub struct Wish {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Page {
     /// The source.
-    pub card: Card,
+    pub card: SiteInfo,
     /// Its next revisions.
     pub progress: Progress,
     /// Its users and roles, if the standby has others.
@@ -96,7 +96,7 @@ pub trait Feed: Send {
     /// The state of the standby or site; `None` if the cluster has never been one.
     fn following(&self) -> Option<Arc<Following>>;
     /// This site's card; cheap.
-    fn card(&self) -> Card;
+    fn card(&self) -> SiteInfo;
     /// The hash of its chain, if it has one.
     fn chain(&self) -> Result<Option<u64>, ReadError> {
         self.chain_after(&[])
@@ -118,15 +118,15 @@ impl<S: Store> Feed for ReadView<S> {
         ReadView::following(self)
     }
 
-    fn card(&self) -> Card {
+    fn card(&self) -> SiteInfo {
         let cluster = self.cluster();
         let members = cluster.members.values();
-        let mut card = Card {
+        let mut card = SiteInfo {
             id: cluster.uuid as SiteId,
             urls: members.flat_map(|member| member.client_urls.clone()).collect(),
             revision: self.revision(),
             feature_level: cluster.feature_level,
-            ..Card::default()
+            ..SiteInfo::default()
         };
         let Some(following) = ReadView::following(self) else {
             return card;

@@ -108,7 +108,7 @@ pub struct Site {
 
 /// How a site describes itself to others.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Card {
+pub struct SiteInfo {
     /// Its ID.
     pub id: SiteId,
     /// The client URLs of its members.
@@ -127,21 +127,21 @@ pub struct Card {
     pub others: Vec<Other>,
 }
 
-/// What one site asks of another. The answer is that site's [`Card`] afterwards.
+/// What one site asks of another. The answer is that site's [`SiteInfo`] afterwards.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Call {
     /// Nothing.
     Describe,
     /// [`Order::Enrol`].
-    Enrol(Card),
+    Enrol(SiteInfo),
     /// Fail unless you could be the caller's standby.
-    Rehearse(Card),
+    Rehearse(SiteInfo),
     /// [`Order::Seal`].
     Seal(Seal),
     /// [`Order::Unseal`].
     Unseal(Seal),
     /// [`Order::Announce`].
-    Announce(Card),
+    Announce(SiteInfo),
 }
 
 /// One attempt of a planned switch.
@@ -160,15 +160,15 @@ pub enum Order {
     /// Makes an empty cluster a standby without data.
     Attach,
     /// Notes a standby. The first one makes a cluster a site.
-    Enrol(Card),
+    Enrol(SiteInfo),
     /// Stops the writes for a planned switch.
     Seal { seal: Seal, unix_ms: u64 },
     /// Takes writes again, because that switch is cancelled.
     Unseal(Seal),
     /// A writer has called. This site steps down if that one has replaced it.
-    Announce { card: Card, unix_ms: u64 },
+    Announce { card: SiteInfo, unix_ms: u64 },
     /// A site has answered. An answer stops no writer: only a caller has proved its right to that.
-    Note(Card),
+    Note(SiteInfo),
     /// Takes the writes without the writer, if `attempt` is the next one. A detached site forgets all others.
     Force {
         attempt: u32,
@@ -176,9 +176,9 @@ pub enum Order {
         is_detached: bool,
     },
     /// Fences this writer in favour of a rival.
-    Yield { rival: Card, unix_ms: u64 },
+    Yield { rival: SiteInfo, unix_ms: u64 },
     /// Allows a snapshot of this writer to replace the site's data.
-    Rejoin(Card),
+    Rejoin(SiteInfo),
     /// Forgets a site that is gone for good.
     Forget(SiteId),
 }
@@ -208,7 +208,7 @@ impl Role {
     }
 }
 
-impl Card {
+impl SiteInfo {
     /// The URLs of the site that takes the writes.
     pub fn writer_urls(&self) -> &[String] {
         urls_of(&self.others, self.writer)
@@ -312,7 +312,7 @@ impl Site {
     }
 
     /// Stops being the source if the writer with this card has replaced this site.
-    fn step_down_for(&mut self, card: &Card, revision: Revision, unix_ms: u64) {
+    fn step_down_for(&mut self, card: &SiteInfo, revision: Revision, unix_ms: u64) {
         let Kinship::Later { branch } = self.lineage.kinship(&card.lineage) else {
             return;
         };
@@ -340,7 +340,7 @@ impl Site {
     }
 
     /// The branch of this fenced site, if the writer with this card has less of its history than the one that fenced it.
-    pub fn lower_branch(&self, card: &Card) -> Option<Revision> {
+    pub fn lower_branch(&self, card: &SiteInfo) -> Option<Revision> {
         let Role::Fenced { branch } = self.role else {
             return None;
         };
@@ -348,7 +348,7 @@ impl Site {
         (card.role == Role::Writer && lower < branch).then_some(lower)
     }
 
-    fn lower_branch_for(&mut self, card: &Card) {
+    fn lower_branch_for(&mut self, card: &SiteInfo) {
         if let Some(branch) = self.lower_branch(card) {
             self.role = Role::Fenced { branch };
             self.writer = card.id;
@@ -358,7 +358,7 @@ impl Site {
     }
 
     /// Learns what another site is, and which one it takes for the writer.
-    fn note(&mut self, card: &Card, own: SiteId) {
+    fn note(&mut self, card: &SiteInfo, own: SiteId) {
         let relation = match self.lineage.kinship(&card.lineage) {
             // It was restored or detached, or the address has a new cluster.
             Kinship::Unrelated => return self.others.retain(|other| other.id != card.id),
@@ -385,7 +385,7 @@ impl Site {
     }
 
     /// Takes the view of the writer that this standby copies.
-    pub fn adopt(&mut self, card: &Card, own: SiteId) {
+    pub fn adopt(&mut self, card: &SiteInfo, own: SiteId) {
         self.writer = card.id;
         if self.lineage != card.lineage {
             // A forced site may have taken writes while this one still copied the old writer.
@@ -423,7 +423,7 @@ impl Site {
         self.replaced_by = 0;
     }
 
-    fn remember(&mut self, card: &Card, relation: Relation) {
+    fn remember(&mut self, card: &SiteInfo, relation: Relation) {
         let mut new = Other::new(card.id, &card.urls, relation);
         if let Some(known) = self.others.iter_mut().find(|other| other.id == card.id) {
             // The URL that an operator has given may be the only one that leads there.

@@ -7,14 +7,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kvorum_api::replica::handle::ReplicaHandle;
-use kvorum_node::NodeStatus;
-use kvorum_node::discovery::{Standing, Step, Wanted, next};
-use kvorum_node::history::{History, Witness};
-use kvorum_node::start::Invitation;
 use kvorum_options::MemberOptions;
 use kvorum_options::formation::Roster;
 use kvorum_options::pace::Pace;
 use kvorum_proto::kvorum::v1::{AdmitRequest, AdmitResponse, SurveyRequest, SurveyResponse};
+use kvorum_replica::ReplicaStatus;
+use kvorum_replica::discovery::{PeerReport, Step, Wanted, next};
+use kvorum_replica::history::{History, Witness};
+use kvorum_replica::start::Invitation;
 use tonic::{Request, Response, Status};
 
 use super::peer_port::{ANSWER_TIMEOUT, ask_once};
@@ -94,7 +94,11 @@ impl Discovery {
     }
 
     /// Asks all others at once. The result has the standings by ordinal, with `own` in its place.
-    pub(super) async fn survey(&mut self, request: SurveyRequest, own: Standing) -> Vec<Option<Standing>> {
+    pub(super) async fn survey(
+        &mut self,
+        request: SurveyRequest,
+        own: PeerReport,
+    ) -> Vec<Option<PeerReport>> {
         self.include(own.wanted.len());
         let others = (0..self.failures.len()).filter(|ordinal| *ordinal != self.roster.own);
         let questions = ask_all(others, |ordinal| {
@@ -166,7 +170,7 @@ impl Discovery {
                 is_told = false;
                 continue;
             }
-            let own = Standing::of(&status, &wanted, &self.token, uuid, 0);
+            let own = PeerReport::of(&status, &wanted, &self.token, uuid, 0);
             let request = SurveyRequest {
                 member_id: status.id,
                 is_forced: false,
@@ -198,7 +202,7 @@ pub(super) async fn standing_of(
     name: &str,
     address: &str,
     request: SurveyRequest,
-) -> Result<Standing, Status> {
+) -> Result<PeerReport, Status> {
     let question = |channel| unary(channel, "/kvorum.v1.PeerDiscovery/Survey", Request::new(request));
     let response: Response<SurveyResponse> = ask_once(calls, address, ANSWER_TIMEOUT, question).await?;
     let answer = response.into_inner();
@@ -213,7 +217,7 @@ pub(super) async fn standing_of(
 }
 
 /// Notes in the data directory that the cluster has removed this member, if its own log agrees. Otherwise a peer tells it at its next start.
-pub(crate) fn note_removal(options: &MemberOptions, status: &NodeStatus) {
+pub(crate) fn note_removal(options: &MemberOptions, status: &ReplicaStatus) {
     if !status.configuration.contains(status.id)
         && let Err(error) = volume::note_removal(&options.data_dir, status.id)
     {

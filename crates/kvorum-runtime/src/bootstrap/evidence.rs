@@ -1,7 +1,7 @@
-//! What the options contribute to the [decision](kvorum_node::start) of a start.
+//! What the options contribute to the [decision](kvorum_replica::start) of a start.
 
-use kvorum_node::start::{Evidence, Plan, Wish};
 use kvorum_options::{MemberOptions, StartMode};
+use kvorum_replica::start::{Evidence, Plan, Wish};
 
 /// `ordinal` is the member's position in `--discover`.
 pub(super) fn of_options(options: &MemberOptions, ordinal: Option<usize>) -> Evidence {

@@ -8,17 +8,16 @@ use std::time::{Duration, Instant};
 
 use kvorum_api::activity::now_ms;
 use kvorum_model::MemberRecord;
-use kvorum_node::discovery::Content;
-use kvorum_node::recovery::{is_removal_final, sole_voter_write};
 use kvorum_options::MemberOptions;
 use kvorum_raft::Configuration;
-use kvorum_wal::Write;
-use kvorum_wal::{Disk, RealDisk};
+use kvorum_replica::discovery::Content;
+use kvorum_replica::recovery::{is_removal_final, sole_voter_write};
+use kvorum_wal::{Disk, RealDisk, Write};
 
 use crate::bootstrap::context::StartContext;
 use crate::bootstrap::peer_port::Found;
 use crate::bootstrap::waiting::volume::Volume;
-use crate::bootstrap::{adoption, site_advice};
+use crate::bootstrap::{migration, site_advice};
 use crate::directory::contents::Contents;
 use crate::directory::member_folder::vanished_advice;
 use crate::directory::moves::{copy, create_dir};
@@ -53,21 +52,21 @@ pub(crate) fn run(options: &MemberOptions, context: &mut StartContext<'_>) -> Re
         "remove the flag; to make it act, delete {} and start again",
         used.display()
     );
-    if let Some(mut adopter) = adoption::open(options)? {
+    if let Some(mut migrator) = migration::open(options)? {
         context.close_client_ports();
         if let Some(why) = find_cluster(
             options,
             context,
-            adopter.ids(),
-            &adopter.configuration,
-            &adopter.members,
+            migrator.ids(),
+            &migrator.configuration,
+            &migrator.members,
         )? {
             return Err(unusable(format!(
                 "--force-new-cluster is refused, and nothing was changed: {why}"
             ))
             .into());
         }
-        adopter.go_alone()?;
+        migrator.go_alone()?;
         tracing::warn!("forced a new cluster of one from etcd's data; remove --force-new-cluster");
         warn_of_lower_revision();
     } else if used.exists() {
@@ -97,8 +96,8 @@ fn force(options: &MemberOptions, context: &mut StartContext<'_>) -> Result<Opti
     context.close_client_ports();
     let mut directory = Directory::open(options)?;
     let identity = directory.identity.clone();
-    let (mut replica, damage) = stored::open(options, &mut directory, 0)?;
-    let raft = replica.node.raft();
+    let (mut assembly, damage) = stored::open(options, &mut directory, 0)?;
+    let raft = assembly.replica.raft();
     let (configuration, write, commit) = (
         raft.latest_configuration().clone(),
         sole_voter_write(raft, now_ms()),
@@ -106,7 +105,7 @@ fn force(options: &MemberOptions, context: &mut StartContext<'_>) -> Result<Opti
     );
     if configuration.members().into_iter().eq([identity.member]) {
         // There is nobody to remove. But the disk may be old, and clients must not see the term fall.
-        drop(replica);
+        drop(assembly);
         append(
             &mut directory,
             Write {
@@ -116,14 +115,14 @@ fn force(options: &MemberOptions, context: &mut StartContext<'_>) -> Result<Opti
         )?;
         return Ok(None);
     }
-    let has_state = Content::of(&replica.node.status()).has_state;
+    let has_state = Content::of(&assembly.replica.status()).has_state;
     if damage.is_some() || !has_state || !configuration.has_added(identity.member) {
         return Ok(Some(
             "this member has no usable copy of the cluster's data".to_owned(),
         ));
     }
-    apply_log(&mut replica, commit).map_err(StartError::Other)?;
-    if is_removal_final(replica.node.raft(), &replica.apply.machine().cluster()) {
+    apply_log(&mut assembly, commit).map_err(StartError::Other)?;
+    if is_removal_final(assembly.replica.raft(), &assembly.apply.machine().cluster()) {
         return Ok(Some(format!(
             "this member's log contains its own removal; force another member, or stop this one and run \
              `kvorum restore {} --data-dir NEW-DIRECTORY --name {}`",
@@ -131,7 +130,7 @@ fn force(options: &MemberOptions, context: &mut StartContext<'_>) -> Result<Opti
             identity.name
         )));
     }
-    let members: Vec<MemberRecord> = replica
+    let members: Vec<MemberRecord> = assembly
         .apply
         .machine()
         .cluster()
@@ -139,8 +138,8 @@ fn force(options: &MemberOptions, context: &mut StartContext<'_>) -> Result<Opti
         .values()
         .cloned()
         .collect();
-    let following = replica.apply.machine().reader().view().following();
-    drop(replica);
+    let following = assembly.apply.machine().reader().view().following();
+    drop(assembly);
     let is_old = |own: &MemberRecord| {
         own.id == identity.member && own.incarnation != 0 && own.feature_level < FIRST_LEVEL
     };

@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use kvorum_mvcc::FEATURE_LEVEL;
-use kvorum_node::peers::BootstrapRefusals;
 use kvorum_options::MemberOptions;
+use kvorum_replica::peers::BootstrapRefusals;
 
 use super::context::StartContext;
 use super::restore::{self, Backup, RestoreOptions, RestoreReport, Source};

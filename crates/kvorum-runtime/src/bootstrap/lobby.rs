@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 
 use kvorum_api::grpc::routes::RoutesBuilder;
 use kvorum_api::grpc::service::Service;
-use kvorum_node::discovery::{Content, Holding, Standing};
 use kvorum_options::MemberOptions;
 use kvorum_options::etcd::Serves;
 use kvorum_port::http::HttpServer;
@@ -13,6 +12,7 @@ use kvorum_proto::Outcome;
 use kvorum_proto::kvorum::v1::{
     AdmitRequest, AdmitResponse, FoundRequest, FoundResponse, ResizeRequest, ResizeResponse, SurveyRequest,
 };
+use kvorum_replica::discovery::{Content, DiskState, PeerReport};
 use tonic::{Request, Response, Status};
 
 use super::peer_port::{PeerPort, serve};
@@ -52,7 +52,7 @@ struct Desk {
 
 #[derive(Default)]
 struct State {
-    standing: Standing,
+    standing: PeerReport,
     /// Whether the member waits only for a permission.
     lacks_permission: bool,
     permitted: Permission,
@@ -147,11 +147,11 @@ impl Lobby<'_> {
             .service(self.desk.for_operators())
     }
 
-    pub(super) fn standing(&self) -> Standing {
+    pub(super) fn standing(&self) -> PeerReport {
         self.desk.standing()
     }
 
-    pub(super) fn hold(&self, holding: Holding, content: Option<Content>, has_set_aside: bool) {
+    pub(super) fn hold(&self, holding: DiskState, content: Option<Content>, has_set_aside: bool) {
         let standing = &mut self.desk.state().standing;
         standing.holding = holding;
         standing.content = content;
@@ -198,7 +198,7 @@ impl Desk {
         self.state.lock().expect("no panic while held")
     }
 
-    fn standing(&self) -> Standing {
+    fn standing(&self) -> PeerReport {
         let state = self.state();
         let mut standing = state.standing.clone();
         standing.is_permitted = state.permitted.counts();

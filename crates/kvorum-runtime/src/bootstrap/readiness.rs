@@ -3,8 +3,8 @@
 use std::future::pending;
 use std::time::Duration;
 
-use kvorum_node::discovery::Content;
 use kvorum_options::MemberOptions;
+use kvorum_replica::discovery::Content;
 
 use super::context::StartContext;
 use super::discovery::advice::not_formed;

@@ -15,14 +15,14 @@ use std::io::Read;
 use std::time::{Duration, Instant};
 
 use encoding_rs::UTF_8;
-use kvorum_node::peers::Hello;
-use kvorum_node::start::{Caller, Invitation};
 use kvorum_options::join_token::{JoinToken, NoJoinToken};
 use kvorum_options::{Address, JoinTokenSource, MemberOptions, StartMode};
 use kvorum_proto::grpc_health::v1::HealthCheckRequest;
 use kvorum_proto::grpc_health::v1::health_client::HealthClient;
 use kvorum_proto::kvorum::v1::kvorum_client::KvorumClient;
 use kvorum_proto::kvorum::v1::{JoinRequest, JoinResponse, PeerJoinRequest};
+use kvorum_replica::peers::Hello;
+use kvorum_replica::start::{Caller, Invitation};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Response, Status};
 

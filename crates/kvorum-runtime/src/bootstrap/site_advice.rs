@@ -3,7 +3,7 @@
 //! A restore drops the role, and `--force-new-cluster` keeps it. Neither asks the other sites, so only the operator can prevent a
 //! split brain.
 
-use kvorum_api::core::site::site_name;
+use kvorum_api::member::site::site_name;
 use kvorum_mvcc::follow::Following;
 use kvorum_mvcc::site::{Role, Site};
 

@@ -3,9 +3,9 @@
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use kvorum_follow::SourceKind;
-use kvorum_node::start::Primary;
 use kvorum_options::MemberOptions;
+use kvorum_replica::start::Primary;
+use kvorum_standby::SourceKind;
 
 use crate::bootstrap::context::StartContext;
 use crate::bootstrap::initial::restore_logged;
@@ -14,7 +14,7 @@ use crate::ending::StartError;
 
 pub(super) fn ask_source(options: &MemberOptions, context: &StartContext<'_>) -> Result<Primary, StartError> {
     let source = &options.standby;
-    let kind = context.unless_stopped(kvorum_follow::source_kind(source))?;
+    let kind = context.unless_stopped(kvorum_standby::source_kind(source))?;
     match kind {
         Ok(SourceKind::Site) => Ok(Primary::Site),
         Ok(SourceKind::Etcd) => Ok(Primary::Etcd),
@@ -31,14 +31,14 @@ pub(super) fn copy_source(options: &MemberOptions, context: &StartContext<'_>) -
     let source = &options.standby;
     let cannot =
         |why: String| StartError::Other(format!("cannot copy {}: {why}", source.endpoints.join(",")));
-    let followed = runtime.block_on(kvorum_follow::cluster_id(source));
+    let followed = runtime.block_on(kvorum_standby::cluster_id(source));
     let how = RestoreOptions {
         follows: Some(followed.map_err(cannot)?),
         keep_revisions: true,
         ..RestoreOptions::default()
     };
     runtime
-        .block_on(kvorum_follow::check_unfenced(source))
+        .block_on(kvorum_standby::check_unfenced(source))
         .map_err(cannot)?;
     tracing::info!("copying a snapshot of etcd");
     let (mut reader, mut writer) = io::pipe().map_err(StartError::other)?;
@@ -53,7 +53,7 @@ pub(super) fn copy_source(options: &MemberOptions, context: &StartContext<'_>) -
 
     let (received, restored) = std::thread::scope(|scope| {
         let restoring = scope.spawn(restore);
-        let received = context.unless_stopped(kvorum_follow::snapshot(source, &mut writer));
+        let received = context.unless_stopped(kvorum_standby::snapshot(source, &mut writer));
         let received = received.and_then(|received| received.map_err(cannot));
         let has_ended = has_ended.load(Ordering::SeqCst);
         drop(writer);

@@ -14,20 +14,20 @@ pub(super) mod volume;
 
 use std::time::{Duration, Instant};
 
-use kvorum_node::discovery::Holding;
-use kvorum_node::discovery::Obstacle::{AllLost, NoPermission, OtherCluster};
-use kvorum_node::history::History;
-use kvorum_node::start::{
-    self, Backup, Caller, Calling, Evidence, Invitation, Obstacle, OnDisk, Origin, Peer, Step, Wish,
-};
 use kvorum_options::MemberOptions;
+use kvorum_replica::discovery::DiskState;
+use kvorum_replica::discovery::Obstacle::{AllLost, NoPermission, OtherCluster};
+use kvorum_replica::history::History;
+use kvorum_replica::start::{
+    self, Backup, Caller, Evidence, InboundPeer, Invitation, Obstacle, OnDisk, Origin, Peer, Step, Wish,
+};
 
 use self::inquiry::Inquiry;
 use self::owner_request::OwnerRequest;
 use self::volume::Volume;
 use super::context::StartContext;
 use super::discovery::Discovery;
-use super::{adoption, evidence, initial, names, self_join, standby};
+use super::{evidence, initial, migration, names, self_join, standby};
 use crate::directory::contents::Contents;
 use crate::directory::fence::fence;
 use crate::directory::notes::REPLACES;
@@ -122,7 +122,7 @@ impl<'a, 'c> Waiting<'a, 'c> {
             };
             let is_adopted = start::choose(&self.evidence) == Step::Adopt;
             if is_adopted {
-                adoption::run(options, self.context)?;
+                migration::run(options, self.context)?;
             } else if !self.obtain_identity(options, damage.take())? {
                 continue;
             }
@@ -250,14 +250,14 @@ impl<'a, 'c> Waiting<'a, 'c> {
 
         let holding = match evidence.on_disk {
             _ if self.discovery.is_some() => volume.holding()?,
-            OnDisk::Member(uuid) | OnDisk::Barred(uuid) => Holding::Data(uuid),
-            OnDisk::Damaged(uuid) => Holding::Obsolete(uuid),
-            _ => Holding::Nothing,
+            OnDisk::Member(uuid) | OnDisk::Barred(uuid) => DiskState::Data(uuid),
+            OnDisk::Damaged(uuid) => DiskState::Obsolete(uuid),
+            _ => DiskState::Nothing,
         };
         lobby.hold(holding, volume.content(), evidence.has_set_aside);
         if !lobby.is_open() {
             let why = match holding {
-                Holding::Nothing => initial::ASKING,
+                DiskState::Nothing => initial::ASKING,
                 _ => "this member is starting",
             };
             let services = self.participant.add_to(lobby.for_peers());
@@ -284,7 +284,7 @@ impl<'a, 'c> Waiting<'a, 'c> {
             Origin::Announced(invitation) => return self.accept(invitation, volume),
             Origin::Admission(caller) => match (self.seek_admission(caller.as_ref(), volume), caller) {
                 (Err(StartError::Refused(why)), Some(caller)) if self.evidence.may_wait => {
-                    self.evidence.calling = Calling::Refusing(caller, why);
+                    self.evidence.inbound_peer = InboundPeer::Refusing(caller, why);
                     return Ok(Round::Repeat);
                 }
                 (invitation, _) => volume.join(invitation?, self.incarnation, &History::default())?,
@@ -423,7 +423,7 @@ impl<'a, 'c> Waiting<'a, 'c> {
         const CHANGING: &str = "the files in the data directory are changing";
         tracing::info!("the data directory has changed; reading it again");
         // It may have data now, so nobody may found a cluster meanwhile.
-        self.context.lobby.hold(Holding::Data(0), None, false);
+        self.context.lobby.hold(DiskState::Data(0), None, false);
         loop {
             self.context.lobby.wait_for(CHANGING);
             let before = volume::listing(options);

@@ -46,7 +46,7 @@ impl Contents {
             .is_none_or(|identity| identity.cluster_uuid == 0);
         let wal = places.etcd_wal();
         let is_migrating = lacks_state && fence::has_choice(&wal);
-        let has_files_of_etcd = kvorum_etcd::has_log(&wal) || places.entry(UNSWAPPING).exists();
+        let has_files_of_etcd = kvorum_etcd_files::has_log(&wal) || places.entry(UNSWAPPING).exists();
         Ok(Contents {
             // That operation must finish first, or it would take the files of the migration along.
             is_of_etcd: (is_migrating || has_files_of_etcd) && !is_giving_up(&places),

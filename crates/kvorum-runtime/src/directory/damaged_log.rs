@@ -5,8 +5,8 @@ use std::path::Path;
 
 use kvorum_model::shell::word;
 use kvorum_mvcc::{LsmStore, StateMachine, lsm};
-use kvorum_node::recovery::stored_base;
 use kvorum_raft::Configuration;
+use kvorum_replica::recovery::stored_base;
 use kvorum_wal::{Recovered, SalvageError, Wal, salvage};
 
 use super::log_disk::LogDisk;

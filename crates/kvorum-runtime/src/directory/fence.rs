@@ -89,7 +89,7 @@ pub(crate) fn fence(options: &MemberOptions) {
 
 /// etcd creates its database before it meets the fence. A script that copies this file as a backup would succeed, and save nothing.
 fn remove_blank_database(database: &Path) {
-    if fs::File::open(database).is_ok_and(kvorum_etcd::Database::is_blank) {
+    if fs::File::open(database).is_ok_and(kvorum_etcd_files::Database::is_blank) {
         match fs::remove_file(database) {
             Ok(()) => {
                 tracing::info!(file = %database.display(), "removed the empty database of a failed start of etcd")

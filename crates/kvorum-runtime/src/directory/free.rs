@@ -9,7 +9,7 @@ use kvorum_api::condition::Condition;
 use kvorum_api::metrics::Metrics;
 use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_metrics::Exposition;
-use kvorum_node::space::{Disks, Reserve};
+use kvorum_replica::space::{Disks, Reserve};
 
 use super::space::{SpaceWatch, mebibytes};
 use crate::clock;

@@ -10,20 +10,18 @@
 use std::io;
 use std::path::Path;
 
-use kvorum_node::recovery::founding_write;
+use kvorum_replica::recovery::founding_write;
 use kvorum_wal::disk::sync_parent;
 use kvorum_wal::{HardState, RealDisk, Wal};
 
-use super::ChangeError;
 use super::claim::Claim;
 use super::create::create_log;
-use super::fence;
 use super::identity::Identity;
 use super::moves::{copy, create_dir, crosses_mount, entries, move_into, remove_all, remove_file, rename};
 use super::notes::{Note, REPLACES};
 use super::places::{Layout, Part, Places};
-use super::read_identity;
 use super::table::{IDENTITY, RESTORING, STORE};
+use super::{ChangeError, fence, read_identity};
 
 /// In the stage of a restore, the term in which the log begins. A second attempt to create the log must use the same one.
 pub(crate) const FIRST_TERM: Note = Note(".first-term");

@@ -11,7 +11,7 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use kvorum_node::space::{Disks, Part};
+use kvorum_replica::space::{Disks, Part};
 use kvorum_wal::disk::{ListedFile, LockError, RealFile, RealLock, is_no_space};
 use kvorum_wal::{Disk, DiskFile, RealDisk};
 
@@ -181,7 +181,7 @@ mod tests {
     use std::cell::Cell;
     use std::sync::mpsc;
 
-    use kvorum_node::Input;
+    use kvorum_replica::Input;
 
     use super::*;
     use crate::directory::space::Need;

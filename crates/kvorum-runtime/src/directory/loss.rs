@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use kvorum_mvcc::lsm::{LostFile, Presence};
-use kvorum_node::Input;
+use kvorum_replica::Input;
 
 use super::Directory;
 use super::claim::Anchors;

@@ -7,8 +7,8 @@ use std::path::Path;
 
 use kvorum_api::admin::etcd_ids::etcd_cluster_id;
 use kvorum_model::shell::word;
-use kvorum_node::NodeStatus;
 use kvorum_options::MemberOptions;
+use kvorum_replica::ReplicaStatus;
 
 use super::aside;
 use super::identity::{Identity, initial_member_id};
@@ -54,7 +54,7 @@ fn began_with_etcds_flags(identity: &Identity) -> bool {
 }
 
 /// Whether the member has last run a release that leaves no note, in a cluster that `kvorum serve` has not bootstrapped.
-pub(crate) fn had_unnoted_fence(identity: &Identity, stored: &NodeStatus) -> bool {
+pub(crate) fn had_unnoted_fence(identity: &Identity, stored: &ReplicaStatus) -> bool {
     let members = &stored.cluster.members;
     let own = members
         .get(&identity.member)

@@ -217,7 +217,7 @@ pub(crate) fn refuse_strange_content(options: &MemberOptions, dir: &Path) -> Res
         if had_member
             && options.may_wait()
             && entry.ends_with(MEMBER)
-            && !kvorum_etcd::has_log(&entry.join("wal"))
+            && !kvorum_etcd_files::has_log(&entry.join("wal"))
         {
             continue;
         }

@@ -1,7 +1,7 @@
 //! From the files of a data directory to a replica.
 
 use kvorum_mvcc::{LsmStore, OpenError, StateMachine, StoreError, lsm};
-use kvorum_node::recovery::{RecoveryError, Replica, assemble, assemble_damaged};
+use kvorum_replica::recovery::{Assembly, RecoveryError, assemble, assemble_damaged};
 use kvorum_wal::VoteCopy;
 
 use super::log_disk::LogDisk;
@@ -16,10 +16,10 @@ const APPLY_BYTES: usize = 4 << 20;
 /// it, and the reason is returned, too.
 pub(crate) fn recover(
     directory: &mut Directory,
-    node_options: kvorum_node::Options,
+    replica_options: kvorum_replica::Options,
     store_options: &lsm::Options,
     machine_options: kvorum_mvcc::Options,
-) -> Result<(Replica<LogDisk, LsmStore>, Option<String>), StartError> {
+) -> Result<(Assembly<LogDisk, LsmStore>, Option<String>), StartError> {
     let (wal, recovered) = directory.open_or_repair_log(store_options, &machine_options)?;
     if wal.may_be_cut() {
         tracing::warn!(
@@ -42,8 +42,8 @@ pub(crate) fn recover(
             let installed = install.map(|record| (record.index, record.term));
             let advice = directory.advice_without_log(&machine);
             let is_ahead_of_log = machine.applied().1 > recovered.last_index;
-            let replica = assemble(node_options, wal, recovered, machine, installed, clock::now());
-            let replica = replica.map_err(|error| match error {
+            let assembly = assemble(replica_options, wal, recovered, machine, installed, clock::now());
+            let assembly = assembly.map_err(|error| match error {
                 RecoveryError::Start(why) if is_ahead_of_log => {
                     directory.is_log_damaged = true;
                     StartError::Other(format!("{why}; {advice}"))
@@ -51,21 +51,21 @@ pub(crate) fn recover(
                 error => StartError::other(error),
             })?;
             if let Some(record) = install {
-                let store = replica.apply.machine().store();
+                let store = assembly.apply.machine().store();
                 settle_install(store, record).map_err(StartError::other)?;
             }
-            return Ok((replica, None));
+            return Ok((assembly, None));
         }
     };
     let dir = directory.store_dir();
     let placeholder = LsmStore::placeholder(&dir).map_err(|error| store_error(&dir, error))?;
     let placeholder = StateMachine::open(placeholder, machine_options).map_err(StartError::other)?;
-    let replica = assemble_damaged(node_options, wal, recovered, placeholder, clock::now());
-    let replica = replica.map_err(StartError::other)?;
-    if replica.node.raft().latest_configuration().members().len() == 1 {
+    let assembly = assemble_damaged(replica_options, wal, recovered, placeholder, clock::now());
+    let assembly = assembly.map_err(StartError::other)?;
+    if assembly.replica.raft().latest_configuration().members().len() == 1 {
         return Err(directory.damaged_alone(&why));
     }
-    Ok((replica, Some(why)))
+    Ok((assembly, Some(why)))
 }
 
 /// Clears the record of an install to which the log has been reset. On a full disk the record stays until a later start. That is
@@ -78,12 +78,12 @@ pub(crate) fn settle_install(store: &LsmStore, record: lsm::InstallRecord) -> Re
 }
 
 /// Applies the entries of a replica's log up to `last`.
-pub(crate) fn apply_log(replica: &mut Replica<LogDisk, LsmStore>, last: u64) -> Result<(), String> {
-    let reader = replica.log.reader();
-    while replica.apply.applied().index < last {
-        let entries = reader.fetch(replica.apply.applied().index + 1, last, APPLY_BYTES);
+pub(crate) fn apply_log(assembly: &mut Assembly<LogDisk, LsmStore>, last: u64) -> Result<(), String> {
+    let reader = assembly.log.reader();
+    while assembly.apply.applied().index < last {
+        let entries = reader.fetch(assembly.apply.applied().index + 1, last, APPLY_BYTES);
         let entries = entries.map_err(|error| error.to_string())?;
-        replica.apply.apply(entries).map_err(|error| error.to_string())?;
+        assembly.apply.apply(entries).map_err(|error| error.to_string())?;
     }
     Ok(())
 }

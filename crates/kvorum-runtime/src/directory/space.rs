@@ -4,8 +4,8 @@
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
-use kvorum_node::Input;
-use kvorum_node::space::{Disks, FullParts, Part, Reserve};
+use kvorum_replica::Input;
+use kvorum_replica::space::{Disks, FullParts, Part, Reserve};
 
 use super::free::Free;
 use crate::inbox::InputSender;

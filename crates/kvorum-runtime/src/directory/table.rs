@@ -50,7 +50,7 @@ pub(super) const TABLE: &[Entry] = &[
     in_root(notes::OBSOLETE.0, Nothing, Cleared),
     in_root(DISCARDING, Nothing, Cleared),
     in_root(notes::FORCE_USED.0, Nothing, Outlasts),
-    // `kvorum-follow` writes these two.
+    // `kvorum-standby` writes these two.
     in_root("source-position", Nothing, Outlasts),
     in_root(".standby-of", Nothing, Outlasts),
     at_top(LOCK, Nothing),

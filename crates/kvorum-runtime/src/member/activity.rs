@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use kvorum_api::activity::{SAMPLE_INTERVAL, StoreSize, now_ms};
 use kvorum_api::condition::{self, Condition, Occasion};
-use kvorum_api::core::conditions::Detect;
-use kvorum_api::core::report::Reporter;
+use kvorum_api::member::conditions::Detect;
+use kvorum_api::member::report::Reporter;
 use kvorum_api::metrics::Metrics;
 use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_mvcc::{LsmStore, Reader};
@@ -63,7 +63,7 @@ pub(super) fn show_conditions(metrics: &Metrics, reporter: &Arc<Reporter>) {
     metrics.source(move |page| {
         if let Some(reporter) = reporter.upgrade() {
             condition::render(&reporter.conditions.present(Occasion::Status), page);
-            kvorum_api::core::site::render(&reporter.handle, page);
+            kvorum_api::member::site::render(&reporter.handle, page);
         }
     });
 }

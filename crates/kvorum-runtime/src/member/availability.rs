@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use kvorum_api::condition::{Check, Condition};
-use kvorum_api::core::conditions::Conditions;
+use kvorum_api::member::conditions::Conditions;
 
 use crate::clock;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use kvorum_api::replica::pending::Pending;
-use kvorum_node::Input;
+use kvorum_replica::Input;
 
 use crate::inbox::InputSender;
 

@@ -5,9 +5,9 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use kvorum_node::peers::Backoff;
 use kvorum_options::MemberOptions;
 use kvorum_raft::Configuration;
+use kvorum_replica::peers::Backoff;
 
 use crate::directory::identity::{Identity, configured_member_id};
 use crate::directory::{Directory, others};

@@ -7,9 +7,9 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use kvorum_api::audit::Audit;
-use kvorum_api::core::conditions::Conditions;
-use kvorum_api::core::report::Reporter;
 use kvorum_api::grpc::routes::RoutesBuilder;
+use kvorum_api::member::conditions::Conditions;
+use kvorum_api::member::report::Reporter;
 use kvorum_api::memory::write_budget::WriteBudget;
 use kvorum_api::metrics::{Detail, Metrics};
 use kvorum_api::replica::handle::{
@@ -17,14 +17,9 @@ use kvorum_api::replica::handle::{
 };
 use kvorum_api::replica::mailbox::Mailbox;
 use kvorum_api::replica::watching::{WatchDriver, WatchHandle, watch_hub};
-use kvorum_follow::Standby;
 use kvorum_model::MemberRecord;
 use kvorum_mvcc::watch::HubOptions;
 use kvorum_mvcc::{LsmStore, Reader};
-use kvorum_node::discovery::Wanted;
-use kvorum_node::peers::Links;
-use kvorum_node::recovery::Replica;
-use kvorum_node::{Health, NodeStatus};
 use kvorum_options::MemberOptions;
 use kvorum_options::etcd::{Compaction, WATCH_PROGRESS_MIN};
 use kvorum_port::Share;
@@ -32,6 +27,11 @@ use kvorum_port::http::{HttpLimits, HttpServer, Phase};
 use kvorum_port::sockets::Socket;
 use kvorum_proto::Reason;
 use kvorum_proto::kvorum::v1::Adoption;
+use kvorum_replica::discovery::Wanted;
+use kvorum_replica::peers::Links;
+use kvorum_replica::recovery::Assembly;
+use kvorum_replica::{Health, ReplicaStatus};
+use kvorum_standby::Standby;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 
@@ -42,12 +42,10 @@ use crate::directory::identity::initial_member_names;
 use crate::directory::log_disk::LogDisk;
 use crate::directory::loss::LossWatch;
 use crate::directory::{Directory, kubeadm};
-use crate::ending::End;
-use crate::ending::ServeError;
-use crate::ending::StartError;
+use crate::ending::{End, ServeError, StartError};
 use crate::inbox::{InputSender, Notice, NoticeSender};
 use crate::listeners::expiry;
-use crate::member::node_options::{initial_records, machine_options, own_record, random, store_options};
+use crate::member::replica_options::{initial_records, machine_options, own_record, random, store_options};
 use crate::member::roster::{cluster_watcher, initial_members, warn_if_apart};
 use crate::member::shutdown::Ending;
 use crate::peers::dial::{Calls, PINGS};
@@ -85,16 +83,16 @@ impl Member {
     ) -> Result<Member, ServeError> {
         let (wiring, watch_driver) = Wiring::new(options, &recovered, runtime.handle(), audit);
         let standby = standby::open(options, &wiring.handle)?;
-        let node = &mut recovered.replica.node;
-        node.expect_initial_members(initial_records(options));
+        let replica = &mut recovered.assembly.replica;
+        replica.expect_initial_members(initial_records(options));
         if let Some(wanted) = peers.wanted.as_deref() {
-            node.keep_size(wanted.clone());
+            replica.keep_size(wanted.clone());
         }
         let anchors = recovered.directory.claim.anchors.clone();
         let ending = wiring.ending.clone();
         runtime.spawn(async move { ending.report(End::Stranger(anchors.replaced().await.to_string())) });
         runtime.spawn(wiring.ending.loss.clone().run());
-        let backup = start_backup(options, &recovered.replica, &wiring)?;
+        let backup = start_backup(options, &recovered.assembly, &wiring)?;
         let network = Network::open(options, &recovered, &wiring, peers, backup.as_ref())?;
         run_threads(options, recovered, wiring, watch_driver, network, backup, standby)
     }
@@ -103,7 +101,7 @@ impl Member {
 /// The replica as its files have it.
 pub(crate) struct Recovered {
     directory: Directory,
-    replica: Replica<LogDisk, LsmStore>,
+    assembly: Assembly<LogDisk, LsmStore>,
     /// Why the store is damaged.
     damage: Option<String>,
     boot: u64,
@@ -132,13 +130,13 @@ impl Recovered {
     pub(crate) fn open(options: &MemberOptions, mut directory: Directory) -> Result<Recovered, OpenFailure> {
         let (identity, boot) = (directory.identity.clone(), random()? as u64);
         let mut record = own_record(options, &identity);
-        let (mut replica, damage) =
+        let (mut assembly, damage) =
             stored::open(options, &mut directory, boot).map_err(|error| OpenFailure {
                 error: kubeadm::with_way_out(error, options),
                 is_log_damaged: directory.is_log_damaged,
             })?;
         // With etcd's flags, the list of members outranks --initial-advertise-peer-urls, which may be stale.
-        let cluster = replica.apply.machine().cluster();
+        let cluster = assembly.apply.machine().cluster();
         if let Some(listed) = cluster
             .members
             .get(&identity.member)
@@ -149,13 +147,13 @@ impl Recovered {
                 .retain(|address| !listed.peer_addresses.contains(address));
             record.peer_addresses.extend(listed.peer_addresses.clone());
         }
-        warn_if_apart(options, &identity, replica.node.raft().latest_configuration());
+        warn_if_apart(options, &identity, assembly.replica.raft().latest_configuration());
         let piece_bytes = options.storage.memtable_bytes / 4;
         let limit = kvorum_mvcc::MemoryLimit::new(identity.member, boot, piece_bytes);
-        replica.apply.machine_mut().limit_memory(limit);
+        assembly.apply.machine_mut().limit_memory(limit);
         Ok(Recovered {
             directory,
-            replica,
+            assembly,
             damage,
             boot,
             record,
@@ -190,11 +188,11 @@ impl Wiring {
     ) -> (Wiring, WatchDriver<LsmStore>) {
         let Recovered {
             directory,
-            replica,
+            assembly,
             boot,
             ..
         } = recovered;
-        let (identity, Replica { node, apply, .. }) = (&directory.identity, replica);
+        let (identity, Assembly { replica, apply, .. }) = (&directory.identity, assembly);
         let workers = std::thread::available_parallelism().map_or(2, usize::from).min(8);
         let writes = WriteBudget::new(options.limits.write_limit());
         let mailbox: Arc<Mailbox<Notice>> =
@@ -221,7 +219,7 @@ impl Wiring {
             shown,
             handle_options,
             mailbox.clone(),
-            node.status(),
+            replica.status(),
             StoreMetrics::default(),
             Arc::new(apply.machine().reader()),
         );
@@ -253,14 +251,14 @@ impl Wiring {
             .store(handle.status().commit, Ordering::Relaxed);
         show_key_index(&metrics, apply.machine().reader());
         let (watch, watch_driver) = watch_hub(
-            replica.apply.machine().reader(),
+            assembly.apply.machine().reader(),
             hub_options(options),
             options.etcd.watch_progress.max(WATCH_PROGRESS_MIN),
             metrics.clone(),
         );
         let runtime = runtime.clone();
         let wiring = Wiring {
-            state: replica.apply.machine().reader(),
+            state: assembly.apply.machine().reader(),
             runtime,
             audit: audit.clone(),
             mailbox,
@@ -318,14 +316,14 @@ impl Network {
         } = wiring;
         let (identity, apply, ending) = (
             &directory.identity,
-            &recovered.replica.apply,
+            &recovered.assembly.apply,
             wiring.ending.clone(),
         );
         let links = Links::new(
             own_hello(identity, *boot, record),
             initial_members(options, identity),
         );
-        let cluster = recovered.replica.node.cluster_with_leaving();
+        let cluster = recovered.assembly.replica.cluster_with_leaving();
         let history = OwnHistory::new(apply.machine().reader(), handle.status().commit, options.clone());
         let context = runtime.enter();
         let net = PeerNet::new(
@@ -385,7 +383,7 @@ impl Network {
             backup: backup.map(|backup| backup.connect(&net)).unwrap_or_default(),
             handle: handle.clone(),
             drain,
-            open_join: options.surfaces.open_join,
+            open_join: options.compat.open_join,
             writes: writes.clone(),
             adoption: peers.adoption,
             identity: identity.clone(),
@@ -421,11 +419,15 @@ fn run_threads(
 ) -> Result<Member, ServeError> {
     let Recovered {
         directory,
-        replica,
+        assembly,
         piece_bytes,
         ..
     } = recovered;
-    let Replica { node, mut log, apply } = replica;
+    let Assembly {
+        replica,
+        mut log,
+        apply,
+    } = assembly;
     // The log replaces the spare that its recovery used only now, so that a failed start takes no space. It does so before the
     // store's reserve limits its claims, or each restart on a full disk would cost it a spare.
     log.wal().prepare_next().map_err(StartError::other)?;
@@ -462,7 +464,7 @@ fn run_threads(
         publish: publisher(options, &wiring, network.delays),
         is_raising_history: history::start(options, &wiring.handle, &wiring.runtime),
     };
-    let replica = workers::replica(node, timer, outlets, withdrawal, &wiring);
+    let replica = workers::replica(replica, timer, outlets, withdrawal, &wiring);
     Ok(Member {
         handle: wiring.handle,
         port: wiring.port,
@@ -509,7 +511,7 @@ fn show_key_index(metrics: &Metrics, reader: Reader<LsmStore>) {
 
 fn start_backup(
     options: &MemberOptions,
-    replica: &Replica<LogDisk, LsmStore>,
+    assembly: &Assembly<LogDisk, LsmStore>,
     wiring: &Wiring,
 ) -> Result<Option<RunningBackup>, StartError> {
     let Some(backup) = backup::configure(options)? else {
@@ -518,8 +520,8 @@ fn start_backup(
     let backed = Backed {
         location: options.backup.to.clone(),
         handle: wiring.handle.clone(),
-        state: replica.apply.machine().reader(),
-        log: replica.log.reader(),
+        state: assembly.apply.machine().reader(),
+        log: assembly.log.reader(),
         notices: wiring.notices.clone(),
         runtime: wiring.runtime.clone(),
         data_dir: options.data_dir.clone(),
@@ -563,7 +565,7 @@ fn publisher(
     options: &MemberOptions,
     wiring: &Wiring,
     mut delays: Delays,
-) -> Box<dyn FnMut(NodeStatus, Health) + Send> {
+) -> Box<dyn FnMut(ReplicaStatus, Health) + Send> {
     let leadership = Leadership::new(
         &options.etcd.version,
         &options.data_dir,
@@ -575,7 +577,7 @@ fn publisher(
         metrics.activity().note_status(&status);
         leadership.note(&status, health.rebuild.is_some());
         delays.note(clock::now(), &status, health);
-        port.publish_node(status);
+        port.publish_replica(status);
     })
 }
 

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use kvorum_model::Command;
 use kvorum_mvcc::{AuthState, LsmStore, TermMark};
-use kvorum_node::NodeStatus;
-use kvorum_node::recovery::Replica;
 use kvorum_options::MemberOptions;
+use kvorum_replica::ReplicaStatus;
+use kvorum_replica::recovery::Assembly;
 
-use super::node_options::{machine_options, node_options, store_options};
+use super::replica_options::{machine_options, replica_options, store_options};
 use crate::backup::command_of;
 use crate::directory::Directory;
 use crate::directory::claim::Claim;
@@ -25,7 +25,7 @@ const READ_BYTES: usize = 4 << 20;
 /// What the log and the store of a member say.
 pub(crate) struct StoredReplica {
     /// Its revision includes all entries that are known to be committed.
-    pub(crate) status: NodeStatus,
+    pub(crate) status: ReplicaStatus,
     pub(crate) marks: Vec<TermMark>,
     pub(crate) history: History,
     revision_max: Option<i64>,
@@ -48,10 +48,15 @@ pub(crate) fn open(
     options: &MemberOptions,
     directory: &mut Directory,
     boot: u64,
-) -> Result<(Replica<LogDisk, LsmStore>, Option<String>), StartError> {
-    let node_options = node_options(options, &directory.identity, boot)?;
+) -> Result<(Assembly<LogDisk, LsmStore>, Option<String>), StartError> {
+    let replica_options = replica_options(options, &directory.identity, boot)?;
     let store_options = store_options(options, &directory.identity);
-    recover(directory, node_options, &store_options, machine_options(options))
+    recover(
+        directory,
+        replica_options,
+        &store_options,
+        machine_options(options),
+    )
 }
 
 /// Recovers the member's log and store as a start does.
@@ -61,11 +66,11 @@ pub(crate) fn read(
     claim: &Claim,
 ) -> Result<StoredReplica, StartError> {
     let mut directory = Directory::of(options, identity.clone(), claim.clone());
-    let (mut replica, damage) = open(options, &mut directory, 0)?;
+    let (mut assembly, damage) = open(options, &mut directory, 0)?;
     if let Some(why) = damage {
         return Err(StartError::directory(options, why));
     }
-    let mut status = replica.node.status();
+    let mut status = assembly.replica.status();
     let configuration = &status.configuration;
     let was_always_alone = identity.initial_members == [status.id]
         && configuration.members().len() == 1
@@ -76,17 +81,17 @@ pub(crate) fn read(
     } else {
         status.commit
     };
-    apply_log(&mut replica, committed).map_err(StartError::Other)?;
-    status.revision = replica.apply.machine().revision();
-    status.cluster = replica.apply.machine().cluster();
+    apply_log(&mut assembly, committed).map_err(StartError::Other)?;
+    status.revision = assembly.apply.machine().revision();
+    status.cluster = assembly.apply.machine().cluster();
 
-    let view = replica.apply.machine().reader().view();
+    let view = assembly.apply.machine().reader().view();
     let auth = view.auth();
     let is_blank = status.revision <= 1 && auth.users().next().is_none() && auth.roles().next().is_none();
     Ok(StoredReplica {
         marks: view.term_marks().to_vec(),
         history: History::of(&view, identity.cluster_uuid),
-        revision_max: revision_max(&replica, status.last.index),
+        revision_max: revision_max(&assembly, status.last.index),
         auth,
         is_unused: is_blank && (was_always_alone || is_before_first_election(&status)),
         status,
@@ -96,10 +101,10 @@ pub(crate) fn read(
 /// The highest revision that the log up to `last` can lead to; `None` if its entries do not show that.
 ///
 /// The remaining entries may be uncommitted, so they are only counted, and never reach the member's store.
-fn revision_max(replica: &Replica<LogDisk, LsmStore>, last: u64) -> Option<i64> {
-    let reader = replica.log.reader();
-    let mut revision = replica.apply.machine().revision();
-    let mut index = replica.apply.applied().index;
+fn revision_max(assembly: &Assembly<LogDisk, LsmStore>, last: u64) -> Option<i64> {
+    let reader = assembly.log.reader();
+    let mut revision = assembly.apply.machine().revision();
+    let mut index = assembly.apply.applied().index;
     while index < last {
         let entries = reader.fetch(index + 1, last, READ_BYTES).ok()?;
         index = entries.last()?.index;
@@ -117,6 +122,6 @@ fn revision_max(replica: &Replica<LogDisk, LsmStore>, last: u64) -> Option<i64> 
 }
 
 /// Whether an initial member has only the entry that it wrote by itself, in term 1. Each vote raises the term.
-pub(crate) fn is_before_first_election(status: &NodeStatus) -> bool {
+pub(crate) fn is_before_first_election(status: &ReplicaStatus) -> bool {
     status.term <= 1 && status.last.index <= 1
 }

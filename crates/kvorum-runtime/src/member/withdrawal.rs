@@ -13,8 +13,8 @@ use kvorum_api::replica::handle::{ReplicaHandle, ReplicaPort};
 use kvorum_api::replica::mailbox::{Batch, Mailbox};
 use kvorum_api::replica::watching::WatchHandle;
 use kvorum_mvcc::lsm::LostFile;
-use kvorum_node::{NodeStatus, Readiness};
 use kvorum_raft::Role;
+use kvorum_replica::{Readiness, ReplicaStatus};
 
 use crate::directory::claim::Claim;
 use crate::inbox::Notice;
@@ -43,7 +43,7 @@ impl Withdrawal {
         self.port.noted().set(Condition::FilesLost, [report]);
 
         // Clients must go to other members, also those that wait or watch.
-        self.port.publish_node(NodeStatus {
+        self.port.publish_replica(ReplicaStatus {
             leader: 0,
             role: Role::Follower,
             peers: Vec::new(),
@@ -51,7 +51,7 @@ impl Withdrawal {
             connected: false,
             readiness: Readiness::CatchingUp,
             is_stranded: true,
-            ..NodeStatus::clone(&self.handle.status())
+            ..ReplicaStatus::clone(&self.handle.status())
         });
         self.port.pending().close();
         self.watch.end_streams();

@@ -7,10 +7,10 @@ use std::time::Duration;
 use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_mvcc::follow::Following;
 use kvorum_mvcc::{ClusterState, site};
-use kvorum_node::NodeStatus;
-use kvorum_node::discovery::{Content, Size};
 use kvorum_proto::OUTCOME;
 use kvorum_raft::Configuration;
+use kvorum_replica::ReplicaStatus;
+use kvorum_replica::discovery::{Content, Size};
 use serde::{Deserialize, Serialize};
 use tonic::{Code, Request, Response};
 
@@ -174,7 +174,7 @@ impl Data {
         Data::of(&status, Dataset::of(&status, history), Some(running))
     }
 
-    pub(super) fn of(status: &NodeStatus, dataset: Dataset, running: Option<RunningReport>) -> Data {
+    pub(super) fn of(status: &ReplicaStatus, dataset: Dataset, running: Option<RunningReport>) -> Data {
         if !Content::of(status).has_state {
             return Data::Empty;
         }

@@ -6,8 +6,8 @@ use std::time::Duration;
 use kvorum_api::activity::now_ms;
 use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_mvcc::{FEATURE_LEVEL, LsmStore, Reader};
-use kvorum_node::discovery::Size;
-use kvorum_node::peers::Hello;
+use kvorum_replica::discovery::Size;
+use kvorum_replica::peers::Hello;
 use tokio::runtime::Handle;
 
 use super::message::{Data, Report};

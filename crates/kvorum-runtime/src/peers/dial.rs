@@ -10,13 +10,13 @@ use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use kvorum_node::Lane;
-use kvorum_node::peers::{Hello, PATIENCE};
 use kvorum_options::{Address, MemberOptions, Spelling};
 use kvorum_proto::Reason;
 use kvorum_proto::codec::{Outgoing, Received};
 use kvorum_proto::kvorum::v1::Frame;
 use kvorum_proto::kvorum::v1::peer_client::PeerClient;
+use kvorum_replica::Lane;
+use kvorum_replica::peers::{Hello, PATIENCE};
 use kvorum_tls::{ClientOptions, Connector, HTTP_2, PeerTls, Pings, Refused, dns, open_to_member};
 use prost::Message;
 use rustls::ClientConfig;

@@ -8,8 +8,8 @@ use std::time::Duration;
 use kvorum_api::admin::joining;
 use kvorum_api::grpc::service::Service;
 use kvorum_api::replica::handle::ReplicaHandle;
-use kvorum_node::discovery::{Standing, Wanted};
 use kvorum_proto::kvorum::v1::{AdmitRequest, AdmitResponse, JoinRequest, SurveyRequest, SurveyResponse};
+use kvorum_replica::discovery::{PeerReport, Wanted};
 use tonic::{Request, Response, Status};
 
 use self::message::{encode, number};
@@ -52,11 +52,11 @@ impl Answers {
     }
 
     /// What this member tells the member `caller`.
-    fn standing(&self, caller: u64) -> Result<Standing, Status> {
+    fn standing(&self, caller: u64) -> Result<PeerReport, Status> {
         let Identity {
             token, cluster_uuid, ..
         } = &self.identity;
-        Ok(Standing::of(
+        Ok(PeerReport::of(
             &self.handle.status(),
             self.wanted()?,
             token,

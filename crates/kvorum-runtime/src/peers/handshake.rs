@@ -1,11 +1,11 @@
-//! Conversion of [`kvorum_node::peers::Hello`], the handshake of members, to and from its protobuf message.
+//! Conversion of [`kvorum_replica::peers::Hello`], the handshake of members, to and from its protobuf message.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use kvorum_model::MemberRecord;
-use kvorum_node::peers::{Hello, PROTOCOL};
 use kvorum_proto::kvorum::v1 as wire;
+use kvorum_replica::peers::{Hello, PROTOCOL};
 use tonic::Status;
 
 use crate::directory::identity::Identity;

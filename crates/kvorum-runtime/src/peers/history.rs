@@ -1,4 +1,4 @@
-//! Compares this member's history with those of its peers, and carries out what [`kvorum_node::history`] decides.
+//! Compares this member's history with those of its peers, and carries out what [`kvorum_replica::history`] decides.
 //!
 //! A member compares before it opens a connection, and again and again while that is open: a peer that is merely behind may still
 //! begin another history. A sole voter also asks the addresses in its settings, because its disk may be older than its peers.
@@ -14,11 +14,11 @@ use kvorum_api::grpc::service::Service;
 use kvorum_api::names::member_name;
 use kvorum_model::shell::word;
 use kvorum_mvcc::{LsmStore, Reader};
-use kvorum_node::NodeStatus;
-use kvorum_node::history::{Difference, History, Membership, Rival, Rivals, Witness};
 use kvorum_options::MemberOptions;
 use kvorum_proto::kvorum::v1::HistoryWitness;
 use kvorum_raft::{Configuration, Index, MEMBERS_MAX, MemberId};
+use kvorum_replica::ReplicaStatus;
+use kvorum_replica::history::{Difference, History, Membership, Rival, Rivals, Witness};
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
@@ -385,11 +385,11 @@ fn winner_over<'a>(
         .filter(|_| !awaits_forcing(id, latest, applied))
 }
 
-fn has_quorum(status: &NodeStatus) -> bool {
+fn has_quorum(status: &ReplicaStatus) -> bool {
     status.connected && status.leader != 0
 }
 
-fn sole_voter_end(status: &NodeStatus) -> Option<Index> {
+fn sole_voter_end(status: &ReplicaStatus) -> Option<Index> {
     status
         .configuration
         .is_sole_voter(status.id)

@@ -8,10 +8,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use kvorum_api::metrics::{Metrics, PeerMetrics};
-use kvorum_node::peers::Dialer;
-use kvorum_node::{Input, Lane, PeerBody, PeerMessage};
 use kvorum_proto::kvorum::v1::Frame;
 use kvorum_raft::{MessageBody, Token};
+use kvorum_replica::peers::Dialer;
+use kvorum_replica::{Input, Lane, PeerBody, PeerMessage};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tonic::transport::Channel;

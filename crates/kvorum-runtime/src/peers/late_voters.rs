@@ -4,7 +4,7 @@
 //! follower's may be stale, and a member votes before it publishes its own. So only the leader gives out such an ID, and only if it
 //! has never been connected to that voter. A majority without the voter has then elected it, and has all committed entries.
 
-use kvorum_node::peers::{Hello, Rejection};
+use kvorum_replica::peers::{Hello, Rejection};
 use tonic::Status;
 
 use super::PeerNet;

@@ -1,13 +1,13 @@
-//! Decides whether this member must stop because its peers reject it ([`kvorum_node::peers::Links`]).
+//! Decides whether this member must stop because its peers reject it ([`kvorum_replica::peers::Links`]).
 //!
 //! A peer rejects this member by refusing its handshake (Hello) or by sending a Raft removal notice. One peer may be
 //! wrong, so this member asks all peers to confirm a removal that its own log does not show.
 
 use std::time::Duration;
 
-use kvorum_node::peers::{Conclusion, Inquiry, Responder, Verdict};
-use kvorum_node::{Input, PeerMessage};
 use kvorum_options::Key;
+use kvorum_replica::peers::{Conclusion, Inquiry, Responder, Verdict};
+use kvorum_replica::{Input, PeerMessage};
 
 use crate::clock;
 use crate::ending::End;

@@ -4,8 +4,8 @@ use std::sync::atomic::Ordering;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use kvorum_api::metrics::Metrics;
-use kvorum_node::{PeerBody, PeerMessage};
 use kvorum_raft::MessageBody;
+use kvorum_replica::{PeerBody, PeerMessage};
 
 /// Updates the metrics for a peer message: counts appends and vote requests, and records the time of a heartbeat.
 pub(crate) fn note_message(metrics: &Metrics, message: &PeerMessage) {

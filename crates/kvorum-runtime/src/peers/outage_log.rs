@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use kvorum_api::names::member_label;
 use kvorum_model::shell::word;
-use kvorum_node::peers::{Failure, Hello, Leaderless, Responder, Verdict};
 use kvorum_options::{Key, Spelling};
+use kvorum_replica::peers::{Failure, Hello, Leaderless, Responder, Verdict};
 use tonic::{Code, Status};
 
 use crate::clock;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use kvorum_api::replica::handle::ReplicaPort;
 use kvorum_mvcc::{StoreError, lsm};
-use kvorum_node::{Health, Input, Rebuild};
+use kvorum_replica::{Health, Input, Rebuild};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};

@@ -1,12 +1,12 @@
-//! Converts a handshake rejection ([`kvorum_node::peers::Rejection`]) to and from a gRPC status. The rejected member
+//! Converts a handshake rejection ([`kvorum_replica::peers::Rejection`]) to and from a gRPC status. The rejected member
 //! uses the status to decide whether it must stop.
 //!
 //! The ground of a rejection travels as a code. The status code is not enough: a 403 from any HTTP server also becomes
 //! `PermissionDenied`.
 
-use kvorum_node::peers::{BootstrapRefusals, Rejection, Responder, Verdict};
 use kvorum_options::{Key, Spelling};
 use kvorum_proto::REASON;
+use kvorum_replica::peers::{BootstrapRefusals, Rejection, Responder, Verdict};
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 

@@ -5,19 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_api::admin::joining;
-use kvorum_api::admin::operations;
-use kvorum_api::core::delegation;
-use kvorum_api::core::report::Reporter;
+use kvorum_api::admin::{joining, operations};
 use kvorum_api::grpc::routes::RoutesBuilder;
 use kvorum_api::grpc::service::Service;
+use kvorum_api::member::delegation;
+use kvorum_api::member::report::Reporter;
 use kvorum_api::memory::write_budget::WriteBudget;
 use kvorum_api::metrics::Metrics;
 use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_api::replica::pending::Pending;
-use kvorum_node::discovery::Wanted;
-use kvorum_node::peers::announcing;
-use kvorum_node::{Input, PeerBody, PeerMessage, Refusal};
 use kvorum_port::http::Phase;
 use kvorum_proto::kvorum::v1::{
     self as wire, Frame, IntroduceRequest, IntroduceResponse, JoinResponse, PeerChangeRequest,
@@ -25,6 +21,9 @@ use kvorum_proto::kvorum::v1::{
     PeerWriteResponse, SnapshotChunk, SnapshotDone,
 };
 use kvorum_raft::MessageBody;
+use kvorum_replica::discovery::Wanted;
+use kvorum_replica::peers::announcing;
+use kvorum_replica::{Input, PeerBody, PeerMessage, Refusal};
 use tokio::sync::{mpsc, watch};
 use tokio_stream::Stream;
 use tokio_stream::wrappers::ReceiverStream;
@@ -32,12 +31,11 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::directory::identity::Identity;
 use crate::inbox::InputSender;
-use crate::peers::PeerNet;
 use crate::peers::dial::FRAME_BYTES_MAX;
-use crate::peers::discovery;
 use crate::peers::handshake::{decode, encode};
 use crate::peers::message_metrics::note_message;
 use crate::peers::snapshots::{SnapshotReceiver, SnapshotSender};
+use crate::peers::{PeerNet, discovery};
 
 /// How often a draining member checks whether requests are still pending.
 const DRAIN_POLL: Duration = Duration::from_millis(10);

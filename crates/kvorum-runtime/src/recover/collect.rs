@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::Duration;
 
-use kvorum_api::core::site::Question as SiteQuestion;
+use kvorum_api::member::site::Question as SiteQuestion;
 use kvorum_backup::{Archive, Liveness};
-use kvorum_mvcc::site::Card;
+use kvorum_mvcc::site::SiteInfo;
 
 use super::evidence::{BackupWriter, Occupant, OldAddress};
 use super::host::Host;
@@ -89,7 +89,7 @@ pub(super) fn old_addresses(host: &Host, survey: &Survey, addresses: &Addresses)
     found
 }
 
-pub(super) fn sites(host: &Host, known: &SiteReport) -> Vec<Card> {
+pub(super) fn sites(host: &Host, known: &SiteReport) -> Vec<SiteInfo> {
     let question = SiteQuestion {
         urls: known.others.values().flatten().cloned().collect(),
         patience: SITE_TIMEOUT,
@@ -97,6 +97,6 @@ pub(super) fn sites(host: &Host, known: &SiteReport) -> Vec<Card> {
     };
     let answers = host
         .runtime
-        .block_on(kvorum_follow::describe_sites(&host.options.standby, question));
+        .block_on(kvorum_standby::describe_sites(&host.options.standby, question));
     answers.into_iter().flatten().collect()
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use kvorum_backup::{Membership, Point};
-use kvorum_mvcc::site::Card;
+use kvorum_mvcc::site::SiteInfo;
 use kvorum_options::MemberOptions;
 
 use super::Request;
@@ -25,7 +25,7 @@ pub(super) struct Evidence<'a> {
     pub(super) backed_up: Option<Policy>,
     pub(super) old_addresses: Vec<OldAddress>,
     /// The other sites that have answered.
-    pub(super) sites: Vec<Card>,
+    pub(super) sites: Vec<SiteInfo>,
     pub(super) writer: BackupWriter,
 }
 

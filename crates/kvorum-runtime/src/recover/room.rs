@@ -45,7 +45,7 @@ impl Demand {
     /// A snapshot is not compressed, so its size says little about the store. One of etcd is copied first.
     pub(super) fn of_snapshot(file: &File) -> Demand {
         let mut start = [0; 512];
-        let is_copied = file.read_exact_at(&mut start, 0).is_ok() && kvorum_etcd::is_database(&start);
+        let is_copied = file.read_exact_at(&mut start, 0).is_ok() && kvorum_etcd_files::is_database(&start);
         let copy = file.metadata().ok().filter(|_| is_copied);
         Demand {
             scratch_bytes: copy.map_or(0, |copy| copy.len()),

@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 
 use kvorum_api::activity::now_ms;
 use kvorum_backup::{Archive, Location, Membership, Point};
-use kvorum_node::discovery::Size;
 use kvorum_options::MemberOptions;
 use kvorum_options::backup::BackupMoment;
 use kvorum_raft::Configuration;
+use kvorum_replica::discovery::Size;
 
 use super::evidence::{FoundBackup, OwnBackup, SourceState};
 use super::room::Demand;

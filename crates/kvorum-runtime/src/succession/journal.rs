@@ -13,7 +13,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use kvorum_node::NodeStatus;
+use kvorum_replica::ReplicaStatus;
 use kvorum_wal::disk::{RealDisk, read_file, replace_file_durably};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -65,7 +65,7 @@ pub(crate) struct Dataset {
 }
 
 impl Dataset {
-    pub(crate) fn of(status: &NodeStatus, history: History) -> Dataset {
+    pub(crate) fn of(status: &ReplicaStatus, history: History) -> Dataset {
         Dataset {
             cluster: history.cluster,
             last: Position {

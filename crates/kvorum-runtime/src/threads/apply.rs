@@ -13,9 +13,9 @@ use kvorum_model::Error;
 use kvorum_mvcc::lsm::{InstallRecord, Scrub};
 use kvorum_mvcc::watch::Previous;
 use kvorum_mvcc::{Applied, LsmStore, Store, StoreError};
-use kvorum_node::space::QuotaMeter;
-use kvorum_node::{ApplyDriver, Input, Staged};
 use kvorum_raft::{Entry, LogId, SnapshotMeta};
+use kvorum_replica::space::QuotaMeter;
+use kvorum_replica::{ApplyDriver, Input, Staged};
 use tokio::sync::oneshot;
 
 use crate::clock;

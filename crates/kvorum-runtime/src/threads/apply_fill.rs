@@ -7,7 +7,7 @@ use kvorum_api::space::{Fill, Limits};
 use kvorum_model::{Quotas, Revision};
 use kvorum_mvcc::lsm::Upkeep;
 use kvorum_mvcc::{LsmStore, StateMachine};
-use kvorum_node::space::QuotaMeter;
+use kvorum_replica::space::QuotaMeter;
 
 /// With a quota, the store is measured after so many bytes of entries, which shows a member what the others have admitted.
 const MEASURE_BYTES: usize = 1 << 20;

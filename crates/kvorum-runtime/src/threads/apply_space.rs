@@ -1,4 +1,4 @@
-//! Runs the applier's [rules for disk space](kvorum_node::space) with the real disks and the real clock.
+//! Runs the applier's [rules for disk space](kvorum_replica::space) with the real disks and the real clock.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use kvorum_api::condition::Condition;
 use kvorum_api::replica::handle::ReplicaPort;
 use kvorum_api::replica::mailbox::Mailbox;
 use kvorum_mvcc::{LsmStore, StateMachine, StoreError};
-use kvorum_node::space::{Disks, SpaceKeeper};
+use kvorum_replica::space::{Disks, SpaceKeeper};
 use tokio::sync::watch;
 
 use crate::clock;

@@ -6,8 +6,8 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use kvorum_api::core::Core;
 use kvorum_api::errors::RequestError;
+use kvorum_api::member::MemberApi;
 use kvorum_model::{Command, Error, Revision};
 use kvorum_options::etcd::Compaction;
 
@@ -104,21 +104,21 @@ impl Schedule {
 }
 
 /// Compacts automatically until the future is dropped.
-pub(crate) async fn run(core: Core, policy: Compaction) {
-    let revision = || core.handle.state().facts().revision;
+pub(crate) async fn run(api: MemberApi, policy: Compaction) {
+    let revision = || api.handle.state().facts().revision;
     let Some(mut schedule) = Schedule::new(policy, Instant::now(), revision()) else {
         return;
     };
     loop {
         tokio::time::sleep(schedule.interval()).await;
-        let leads = core.handle.leader() == core.handle.identity().member_id;
+        let leads = api.handle.leader() == api.handle.identity().member_id;
         let Some(target) = schedule.look(Instant::now(), revision(), leads) else {
             continue;
         };
         tracing::info!(revision = target, "starting auto compaction");
         // This is an internal request, so it has no user.
-        let (compact, deadline) = (Command::Compact(target), core.handle.deadline(None));
-        let result = core.handle.write(compact, None, None, deadline).await;
+        let (compact, deadline) = (Command::Compact(target), api.handle.deadline(None));
+        let result = api.handle.write(compact, None, None, deadline).await;
         let result = result.and_then(|applied| applied.result.map(drop).map_err(RequestError::refused));
         match result {
             // `Compacted` counts as success: a client has already compacted up to this revision.

@@ -11,8 +11,8 @@ use kvorum_api::metrics::Metrics;
 use kvorum_api::names::member_label;
 use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_metrics::Exposition;
-use kvorum_node::{Health, NodeStatus, Setback};
 use kvorum_raft::Micros;
+use kvorum_replica::{Health, ReplicaStatus, Setback};
 use tokio::sync::watch;
 
 use crate::directory::space::mebibytes;
@@ -185,7 +185,7 @@ impl Delays {
         }
     }
 
-    pub(crate) fn note(&mut self, now: Micros, status: &NodeStatus, health: Health) {
+    pub(crate) fn note(&mut self, now: Micros, status: &ReplicaStatus, health: Health) {
         // One sample after a pause of the process says little about that pause.
         let elapsed = (now - std::mem::replace(&mut self.noted_at, now)).min(PERSISTENCE / 4);
         let waited = self.handle.store().1.store.backpressure;

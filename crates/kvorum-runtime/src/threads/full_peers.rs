@@ -7,10 +7,10 @@
 use std::time::Duration;
 
 use kvorum_api::condition::Condition;
-use kvorum_api::core::peers::PeerCalls;
+use kvorum_api::member::peers::PeerCalls;
 use kvorum_api::replica::handle::ReplicaHandle;
-use kvorum_node::Health;
 use kvorum_proto::kvorum::v1::{CheckupRequest, PeerReportRequest};
+use kvorum_replica::Health;
 use tokio::sync::watch::Receiver;
 
 use crate::inbox::{Notice, NoticeSender};

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use kvorum_api::names::member_label;
-use kvorum_node::{NodeStatus, Readiness};
+use kvorum_replica::{Readiness, ReplicaStatus};
 
 use crate::directory::placement::rescue_command;
 use crate::threads::upgrade_log::UpgradeLog;
@@ -62,7 +62,7 @@ impl Leadership {
     }
 
     /// Logs what has changed since the last status.
-    pub(crate) fn note(&self, status: &NodeStatus, is_damaged: bool) {
+    pub(crate) fn note(&self, status: &ReplicaStatus, is_damaged: bool) {
         match self.leader_change(status.leader) {
             Some(LeaderChange::Leader) if status.leader == status.id => {
                 tracing::info!(term = status.term, "became the leader");

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
 
-use kvorum_node::space::{Disks, Part};
-use kvorum_node::{Input, LogDriver, LogReader, QueuedWork, newest_purge};
 use kvorum_raft::{Persist, SnapshotMeta};
+use kvorum_replica::space::{Disks, Part};
+use kvorum_replica::{Input, LogDriver, LogReader, QueuedWork, newest_purge};
 use kvorum_wal::{Disk, Space, WalError};
 
 use crate::directory::space::SpaceWatch;
@@ -278,7 +278,7 @@ mod tests {
     fn queued_purges_do_not_split_the_writes_between_them() {
         let disk = SimDisk::new(1);
         let dir = Path::new("/log");
-        let first = kvorum_node::recovery::founding_write(&[1]);
+        let first = kvorum_replica::recovery::founding_write(&[1]);
         let wal = Wal::create(disk.clone(), dir, Options::small(), b"", &first).unwrap();
         let (sender, work) = channel();
         for seq in 1..=3 {

@@ -13,8 +13,10 @@ use kvorum_api::activity::now_ms;
 use kvorum_api::replica::mailbox::{Batch, Mailbox};
 use kvorum_api::replica::pending::Pending;
 use kvorum_mvcc::ClusterState;
-use kvorum_node::{Effect, Health, Input, LeaseCall, Node, NodeStatus, Proposal, ReadRequest, Unmeasured};
 use kvorum_raft::Message;
+use kvorum_replica::{
+    Effect, Health, Input, LeaseCall, Proposal, ReadRequest, Replica, ReplicaStatus, Unmeasured,
+};
 
 use crate::clock;
 use crate::ending::End;
@@ -37,14 +39,14 @@ pub(crate) struct Outlets {
     pub(crate) send_snapshot: Box<dyn Fn(Message) + Send>,
     pub(crate) measure: Box<dyn Fn(Unmeasured) + Send>,
     pub(crate) cluster_changed: OnCluster,
-    pub(crate) publish: Box<dyn FnMut(NodeStatus, Health) + Send>,
+    pub(crate) publish: Box<dyn FnMut(ReplicaStatus, Health) + Send>,
     /// While this is set, housekeeping would compact revisions that the member is about to keep.
     pub(crate) is_raising_history: Arc<AtomicBool>,
 }
 
 /// Runs the event loop until `stop` is set or the replica stops itself. `stop` is checked after each wake-up.
 pub(crate) async fn run(
-    mut node: Node,
+    mut replica: Replica,
     mut timer: Timer,
     mailbox: &Mailbox<Notice>,
     mut outlets: Outlets,
@@ -57,12 +59,12 @@ pub(crate) async fn run(
         if !mailbox.is_empty() {
             tokio::task::yield_now().await;
         }
-        mailbox.set_eager(node.awaits_applier());
+        mailbox.set_eager(replica.awaits_applier());
         // Each heartbeat postpones the deadline of an idle follower, whose timer therefore never fires.
-        if node.is_idle() {
-            timer.fire_at(node.next_deadline());
+        if replica.is_idle() {
+            timer.fire_at(replica.next_deadline());
         } else {
-            timer.fire_by(node.next_deadline());
+            timer.fire_by(replica.next_deadline());
         }
         tokio::select! {
             biased;
@@ -70,59 +72,59 @@ pub(crate) async fn run(
             () = timer.fired() => {}
         }
         if stop.load(Ordering::Acquire) {
-            node.close(clock::now(), &mut effects);
+            replica.close(clock::now(), &mut effects);
             for effect in effects.drain(..) {
                 // Ignores any reason to stop that `carry_out` returns, because the member is already stopping.
                 let _ = carry_out(effect, &outlets);
             }
             return End::Stopped;
         }
-        cancel_writes(&mut node, &outlets.pending);
-        note_wall_clock(&mut node);
-        feed(&mut node, &mut batch, &outlets, &mut effects);
+        cancel_writes(&mut replica, &outlets.pending);
+        note_wall_clock(&mut replica);
+        feed(&mut replica, &mut batch, &outlets, &mut effects);
         Effect::arrange(&mut effects);
         for effect in effects.drain(..) {
             if let Some(end) = carry_out(effect, &outlets) {
-                (outlets.publish)(node.status(), node.health());
+                (outlets.publish)(replica.status(), replica.health());
                 return end;
             }
         }
-        if let Some(deletions) = node.take_unmeasured() {
+        if let Some(deletions) = replica.take_unmeasured() {
             (outlets.measure)(deletions);
         }
         // The status is published after each sweep, and at once after a change that requests depend on.
         let noted = Some((
-            node.swept_at(),
-            node.leader(),
-            node.is_leader(),
-            node.raft().term(),
-            is_voter(&node),
-            node.readiness(),
-            node.is_stranded(),
+            replica.swept_at(),
+            replica.leader(),
+            replica.is_leader(),
+            replica.raft().term(),
+            is_voter(&replica),
+            replica.readiness(),
+            replica.is_stranded(),
         ));
         if noted != published {
             published = noted;
-            (outlets.publish)(node.status(), node.health());
+            (outlets.publish)(replica.status(), replica.health());
         }
     }
 }
 
 /// A reading during which the thread was interrupted would look like a jump of the clock, and is dropped.
-fn note_wall_clock(node: &mut Node) {
+fn note_wall_clock(replica: &mut Replica) {
     let (before, wall_ms, after) = (clock::now(), now_ms(), clock::now());
     if after - before < 1000 {
-        node.note_wall_clock(after, wall_ms);
+        replica.note_wall_clock(after, wall_ms);
     }
 }
 
 /// Whether this member is a voter. [`run`] publishes a change at once, because most client requests are rejected as
 /// long as the published status shows a learner.
-fn is_voter(node: &Node) -> bool {
-    node.raft().latest_configuration().is_voter(node.id())
+fn is_voter(replica: &Replica) -> bool {
+    replica.raft().latest_configuration().is_voter(replica.id())
 }
 
 /// Reports the callers that are gone. This precedes each batch, because any input can release a waiting write.
-fn cancel_writes(node: &mut Node, pending: &Pending) {
+fn cancel_writes(replica: &mut Replica, pending: &Pending) {
     let canceled = pending.cancellations().take();
     if canceled.is_empty() {
         return;
@@ -131,13 +133,13 @@ fn cancel_writes(node: &mut Node, pending: &Pending) {
     let instant = Instant::now();
     let now = clock::now();
     for write in canceled {
-        node.cancel_write(write.seq, clock::deadline(now, write.deadline, instant));
+        replica.cancel_write(write.seq, clock::deadline(now, write.deadline, instant));
     }
 }
 
 /// Passes a batch to the event loop. Inputs from peers and other threads go first: they may complete pending requests,
 /// which makes room for the new requests in the batch.
-fn feed(node: &mut Node, batch: &mut Batch<Notice>, outlets: &Outlets, effects: &mut Vec<Effect>) {
+fn feed(replica: &mut Replica, batch: &mut Batch<Notice>, outlets: &Outlets, effects: &mut Vec<Effect>) {
     let (now, instant) = (clock::now(), Instant::now());
     for notice in batch.others.drain(..) {
         match notice {
@@ -146,17 +148,17 @@ fn feed(node: &mut Node, batch: &mut Batch<Notice>, outlets: &Outlets, effects: 
                     // An error means that the member is stopping.
                     let _ = outlets.log.send(LogWork::TendSegments);
                 }
-                node.step(now, input, effects);
+                replica.step(now, input, effects);
             }
             Notice::Space {
                 free_bytes,
                 store_bytes,
-            } => node.note_space(free_bytes, store_bytes),
-            Notice::Room(room) => node.note_room(room),
-            Notice::SnapshotProgress(peer) => node.note_snapshot_progress(peer),
-            Notice::FullPeers(peers) => node.note_full_peers(peers),
-            Notice::Writable(is_writable) => node.note_writable(is_writable),
-            Notice::KeepLog(index) => node.keep_log(index),
+            } => replica.note_space(free_bytes, store_bytes),
+            Notice::Room(room) => replica.note_room(room),
+            Notice::SnapshotProgress(peer) => replica.note_snapshot_progress(peer),
+            Notice::FullPeers(peers) => replica.note_full_peers(peers),
+            Notice::Writable(is_writable) => replica.note_writable(is_writable),
+            Notice::KeepLog(index) => replica.keep_log(index),
         }
     }
     if !batch.reads.is_empty() {
@@ -165,7 +167,7 @@ fn feed(node: &mut Node, batch: &mut Batch<Notice>, outlets: &Outlets, effects: 
             id: read.id,
             deadline: clock::deadline(now, read.deadline, instant),
         });
-        node.step(now, Input::Read(reads.collect()), effects);
+        replica.step(now, Input::Read(reads.collect()), effects);
     }
     if !batch.leases.is_empty() {
         let leases = batch.leases.drain(..).map(|lease| LeaseCall {
@@ -174,7 +176,7 @@ fn feed(node: &mut Node, batch: &mut Batch<Notice>, outlets: &Outlets, effects: 
             ask: lease.ask,
             deadline: clock::deadline(now, lease.deadline, instant),
         });
-        node.step(now, Input::Leases(leases.collect()), effects);
+        replica.step(now, Input::Leases(leases.collect()), effects);
     }
     if !batch.writes.is_empty() {
         let writes = batch.writes.drain(..).map(|write| Proposal {
@@ -182,11 +184,11 @@ fn feed(node: &mut Node, batch: &mut Batch<Notice>, outlets: &Outlets, effects: 
             command: write.command,
             deadline: clock::deadline(now, write.deadline, instant),
         });
-        node.step(now, Input::Propose(writes.collect()), effects);
+        replica.step(now, Input::Propose(writes.collect()), effects);
     }
     for admin in batch.admin.drain(..) {
         let deadline = clock::deadline(now, admin.deadline, instant);
-        node.step(
+        replica.step(
             now,
             Input::Admin {
                 id: admin.id,
@@ -196,8 +198,8 @@ fn feed(node: &mut Node, batch: &mut Batch<Notice>, outlets: &Outlets, effects: 
             effects,
         );
     }
-    if now >= node.next_deadline() {
-        node.step(now, Input::Tick, effects);
+    if now >= replica.next_deadline() {
+        replica.step(now, Input::Tick, effects);
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kvorum_api::core::Core;
+use kvorum_api::member::MemberApi;
 use kvorum_api::replica::handle::ReplicaHandle;
 
 const READY_POLL: Duration = Duration::from_millis(100);
@@ -15,15 +15,15 @@ pub(super) async fn wait_for_current_state(handle: &ReplicaHandle) {
 }
 
 /// Logs once, when this member has the cluster's current state.
-pub(crate) async fn run(core: Core) {
+pub(crate) async fn run(api: MemberApi) {
     // A raise logs its own outcome.
-    let is_raised = super::history::is_raised(&core.options);
-    let handle = &core.handle;
+    let is_raised = super::history::is_raised(&api.options);
+    let handle = &api.handle;
     wait_for_current_state(handle).await;
     let settings = handle.state().cluster().settings;
     let (history, key_bytes_max) = (span(settings.history_ms), settings.key_bytes_max);
-    let ignored = core.ignored_settings(&settings);
-    if core.options.etcd.compaction.is_some() {
+    let ignored = api.ignored_settings(&settings);
+    if api.options.etcd.compaction.is_some() {
         tracing::info!(
             key_bytes_max,
             "using the settings of the cluster, and etcd's flags for compaction"

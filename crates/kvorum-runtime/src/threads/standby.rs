@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kvorum_api::replica::handle::ReplicaHandle;
-use kvorum_follow::Standby;
 use kvorum_mvcc::site::Site;
 use kvorum_options::standby::StandbyOptions;
 use kvorum_options::{MemberOptions, OptionsError};
+use kvorum_standby::Standby;
 use tokio::runtime::Builder;
 use tokio::sync::oneshot;
 
@@ -92,5 +92,5 @@ async fn on_own_thread(options: &MemberOptions, standby: Arc<Standby>) -> Result
 /// # Errors
 /// An endpoint is invalid, or a certificate cannot be used.
 pub fn check_standby(options: &StandbyOptions) -> Result<(), OptionsError> {
-    kvorum_follow::validate(options).map_err(OptionsError)
+    kvorum_standby::validate(options).map_err(OptionsError)
 }

@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use kvorum_node::{NodeStatus, Readiness, Upgrade};
+use kvorum_replica::{Readiness, ReplicaStatus, Upgrade};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
@@ -18,7 +18,7 @@ pub(crate) struct UpgradeLog(Cell<Option<(u32, Step)>>);
 
 impl UpgradeLog {
     /// Logs what has changed since the last status.
-    pub(crate) fn note(&self, status: &NodeStatus) {
+    pub(crate) fn note(&self, status: &ReplicaStatus) {
         // A member that replays its log passes through old steps.
         if status.readiness != Readiness::Ready || !status.is_published {
             return;

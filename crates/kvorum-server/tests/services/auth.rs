@@ -385,14 +385,14 @@ async fn watch_of_a_deleted_user_does_not_pass_to_a_new_user_of_that_name() {
 #[tokio::test]
 async fn watcher_that_arrives_after_the_loss_of_its_permission_reads_no_history() {
     let guarded = Guarded::start().await;
-    let core = &guarded.server.core;
-    let context = Context::of(&guarded.request("user", ()), &core.handle).unwrap();
+    let api = &guarded.server.api;
+    let context = Context::of(&guarded.request("user", ()), &api.handle).unwrap();
     let range = KeyRange::point("own/a");
-    let may_watch = core.may_watch(&context, &range).await.unwrap();
+    let may_watch = api.may_watch(&context, &range).await.unwrap();
     let name = "user".to_owned();
     change_between_puts(&guarded, vec![AuthCommand::UserDelete { name }]).await;
 
-    let (requests, mut answers) = core.watch.open();
+    let (requests, mut answers) = api.watch.open();
     let request = WatchRequest {
         range,
         start_revision: 1,
@@ -911,7 +911,7 @@ async fn changes_of_users_outdate_every_jwt() {
 async fn change_of_leader_lets_a_user_resume_a_watch_later() {
     let guarded = Guarded::start().await;
     let server = &guarded.server;
-    server.set(|behaviour| behaviour.reads = Some(Trouble::Failure(kvorum_node::ReadFailure::TimedOut)));
+    server.set(|behaviour| behaviour.reads = Some(Trouble::Failure(kvorum_replica::ReadFailure::TimedOut)));
     let text = "etcdserver: request timed out; try again";
     let mut auth = AuthClient::new(server.channel().await);
     check(

@@ -3,13 +3,13 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use kvorum_node::AdminError;
 use kvorum_proto::Outcome;
 use kvorum_proto::etcdserverpb::cluster_client::ClusterClient;
 use kvorum_proto::etcdserverpb::{self as etcd};
 use kvorum_proto::kvorum::v1::kvorum_client::KvorumClient;
 use kvorum_proto::kvorum::v1::peer_change_request::Change;
 use kvorum_proto::kvorum::v1::{MembersRequest, PeerChangeResponse};
+use kvorum_replica::AdminError;
 use tonic::{Code, Status};
 
 use crate::replica::{MEMBER, OTHER, Server, Setting, wait_until};

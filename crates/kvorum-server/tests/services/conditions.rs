@@ -40,7 +40,7 @@ async fn server_with(condition: Condition) -> Option<Server> {
         Condition::DiskFull => server.publish(|status| status.space_exhausted = true),
         Condition::DigestDiffers => server.publish(|status| status.divergence = Some((1024, OTHER))),
         Condition::CatchingUp => {
-            server.publish(|status| status.readiness = kvorum_node::Readiness::LocalOnly)
+            server.publish(|status| status.readiness = kvorum_replica::Readiness::LocalOnly)
         }
         Condition::NoSpaceAlarm => raise(AlarmType::Nospace).await,
         Condition::CorruptAlarm => raise(AlarmType::Corrupt).await,
@@ -62,11 +62,7 @@ async fn each_check_fails_for_the_conditions_of_its_column() {
         let Some(server) = server_with(condition).await else {
             continue;
         };
-        assert_eq!(
-            server.core.conditions().cases(condition).len(),
-            1,
-            "{condition:?}"
-        );
+        assert_eq!(server.api.conditions().cases(condition).len(), 1, "{condition:?}");
         let expect =
             |check, has_failed| assert_eq!(has_failed, condition.fails(check), "{condition:?}, {check:?}");
 

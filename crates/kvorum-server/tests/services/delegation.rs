@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use kvorum_api::admin::operations::Answer;
-use kvorum_api::core::delegation::for_member;
+use kvorum_api::member::delegation::for_member;
 use kvorum_model::{ClusterSize, Command, LogEntry, Origin, PutResponse, Reply};
-use kvorum_node::WriteFailure;
 use kvorum_proto::Outcome;
 use kvorum_proto::kvorum::v1::{PeerWriteRequest, PeerWriteResponse};
+use kvorum_replica::WriteFailure;
 use tonic::Status;
 
 use crate::etcd_kv::{client, put};

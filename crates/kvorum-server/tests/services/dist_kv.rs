@@ -1,8 +1,9 @@
 //! "dist-kv-store": one test a line of what it promises, over raw HTTP, to the byte.
 
-use kvorum_node::{AdminError, ReadFailure, WriteFailure};
 use kvorum_options::CompatOptions;
-use kvorum_proto::kvorum::v1::{JoinRequest, kvorum_client::KvorumClient};
+use kvorum_proto::kvorum::v1::JoinRequest;
+use kvorum_proto::kvorum::v1::kvorum_client::KvorumClient;
+use kvorum_replica::{AdminError, ReadFailure, WriteFailure};
 use tonic::Code;
 
 use crate::etcd_kv::put;
@@ -45,7 +46,7 @@ fn check_write(answer: &Answer, status: u16, body: &str, outcome: &str) {
 
 fn limited(key_bytes_max: usize, value_bytes_max: usize, keys_max: usize) -> Server {
     Server::with(Setting {
-        surfaces: CompatOptions {
+        compat: CompatOptions {
             key_bytes_max,
             value_bytes_max,
             keys_max,
@@ -57,7 +58,7 @@ fn limited(key_bytes_max: usize, value_bytes_max: usize, keys_max: usize) -> Ser
 
 fn open() -> Server {
     Server::with(Setting {
-        surfaces: CompatOptions {
+        compat: CompatOptions {
             open_join: true,
             ..CompatOptions::default()
         },
@@ -95,7 +96,7 @@ async fn a_key_is_created_once_read_and_deleted() {
 #[tokio::test]
 async fn paths_and_methods_that_are_not_there_are_told_in_text() {
     let server = Server::with(Setting {
-        surfaces: CompatOptions {
+        compat: CompatOptions {
             errors_as_text: true,
             ..CompatOptions::default()
         },

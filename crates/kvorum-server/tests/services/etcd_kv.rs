@@ -2,12 +2,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kvorum_model::limits::{KEY_BYTES_MAX, REQUEST_BYTES_MAX};
-use kvorum_node::{ReadFailure, WriteFailure};
 use kvorum_proto::Outcome;
 use kvorum_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use kvorum_proto::etcdserverpb::kv_client::KvClient;
 use kvorum_proto::etcdserverpb::request_op::Request as Op;
-use kvorum_proto::etcdserverpb::{self as pb, kv_client::KvClient};
-use kvorum_proto::kvorum::v1::{RegisterSessionRequest, kvorum_client::KvorumClient};
+use kvorum_proto::etcdserverpb::{self as pb};
+use kvorum_proto::kvorum::v1::RegisterSessionRequest;
+use kvorum_proto::kvorum::v1::kvorum_client::KvorumClient;
+use kvorum_replica::{ReadFailure, WriteFailure};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 

@@ -347,7 +347,7 @@ async fn a_stream_that_requires_a_leader_ends_without_one() {
         watching.create(|_| {}).await;
         watching.created().await;
     }
-    let leaderless = |status: &mut kvorum_node::NodeStatus| {
+    let leaderless = |status: &mut kvorum_replica::ReplicaStatus| {
         status.leader = 0;
     };
     server.publish(leaderless);

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use kvorum_node::WriteFailure;
 use kvorum_options::CompatOptions;
-use kvorum_proto::etcdserverpb::{self as pb, lease_client::LeaseClient};
+use kvorum_proto::etcdserverpb::lease_client::LeaseClient;
+use kvorum_proto::etcdserverpb::{self as pb};
+use kvorum_replica::WriteFailure;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -471,7 +472,7 @@ async fn websockets() {
 #[tokio::test]
 async fn pages_need_leave_and_the_gateway_can_be_closed() {
     let server = Server::with(Setting {
-        surfaces: CompatOptions {
+        compat: CompatOptions {
             cors: vec!["http://a.example".to_owned()],
             ..CompatOptions::default()
         },

@@ -95,7 +95,7 @@ async fn starting_member_lets_clients_resume_later() {
     let server = Server::start();
     server.publish(|status| {
         status.leader = 0;
-        status.readiness = kvorum_node::Readiness::LocalOnly;
+        status.readiness = kvorum_replica::Readiness::LocalOnly;
         status.is_stranded = true;
     });
     for method in RESUMING {

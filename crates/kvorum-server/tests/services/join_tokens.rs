@@ -4,9 +4,10 @@ use std::time::{Duration, Instant};
 
 use kvorum_model::Command;
 use kvorum_mvcc::FEATURE_LEVEL;
-use kvorum_node::AdminError;
 use kvorum_options::join_token::JoinToken;
-use kvorum_proto::kvorum::v1::{self as pb, kvorum_client::KvorumClient};
+use kvorum_proto::kvorum::v1::kvorum_client::KvorumClient;
+use kvorum_proto::kvorum::v1::{self as pb};
+use kvorum_replica::AdminError;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 

@@ -1,8 +1,9 @@
 use std::sync::atomic::Ordering;
 
-use kvorum_node::WriteFailure;
 use kvorum_proto::Outcome;
-use kvorum_proto::kv::{self as pb, kv_store_client::KvStoreClient};
+use kvorum_proto::kv::kv_store_client::KvStoreClient;
+use kvorum_proto::kv::{self as pb};
+use kvorum_replica::WriteFailure;
 use tonic::{Code, Request};
 
 use crate::replica::{Server, Setting, Trouble};
@@ -111,7 +112,7 @@ async fn local_reads_by_metadata() {
     let server = Server::start();
     let mut client = KvStoreClient::new(server.channel().await);
     client.put(put("a", b"1")).await.unwrap();
-    server.set(|b| b.reads = Some(Trouble::Failure(kvorum_node::ReadFailure::TimedOut)));
+    server.set(|b| b.reads = Some(Trouble::Failure(kvorum_replica::ReadFailure::TimedOut)));
     let ask = |consistency: &str| {
         let mut request = Request::new(pb::GetRequest { key: "a".to_owned() });
         request

@@ -1,13 +1,15 @@
-use kvorum_node::{AdminError, ReadFailure};
 use kvorum_proto::Outcome;
 use kvorum_proto::etcdserverpb::cluster_client::ClusterClient;
 use kvorum_proto::etcdserverpb::kv_client::KvClient;
 use kvorum_proto::etcdserverpb::maintenance_client::MaintenanceClient;
-use kvorum_proto::etcdserverpb::{self as etcd, request_op::Request as Op};
+use kvorum_proto::etcdserverpb::request_op::Request as Op;
+use kvorum_proto::etcdserverpb::{self as etcd};
 use kvorum_proto::grpc_health::v1::HealthCheckRequest;
 use kvorum_proto::grpc_health::v1::health_check_response::ServingStatus;
 use kvorum_proto::grpc_health::v1::health_client::HealthClient;
-use kvorum_proto::kvorum::v1::{self as pb, kvorum_client::KvorumClient};
+use kvorum_proto::kvorum::v1::kvorum_client::KvorumClient;
+use kvorum_proto::kvorum::v1::{self as pb};
+use kvorum_replica::{AdminError, ReadFailure};
 use tonic::Code;
 use tonic::transport::Channel;
 

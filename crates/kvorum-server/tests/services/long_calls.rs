@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use kvorum_model::{AuthCommand, Caller, Command, KeyRange, Secret};
-use kvorum_node::{ReadFailure, WriteFailure};
 use kvorum_proto::authpb::permission::Type;
 use kvorum_proto::etcdserverpb as pb;
-use kvorum_proto::v3electionpb::{CampaignRequest, LeaderRequest, election_client::ElectionClient};
-use kvorum_proto::v3lockpb::{LockRequest, lock_client::LockClient};
+use kvorum_proto::v3electionpb::election_client::ElectionClient;
+use kvorum_proto::v3electionpb::{CampaignRequest, LeaderRequest};
+use kvorum_proto::v3lockpb::LockRequest;
+use kvorum_proto::v3lockpb::lock_client::LockClient;
+use kvorum_replica::{ReadFailure, WriteFailure};
 use tokio::task::JoinHandle;
 use tonic::{Request, Status};
 

@@ -3,11 +3,11 @@
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
 mod access;
-mod aside;
 mod audit;
 mod auth;
 mod calls;
 mod cluster;
+mod compat;
 mod concurrency;
 mod conditions;
 mod delegation;
@@ -22,6 +22,7 @@ mod inspect;
 mod join_tokens;
 mod kv_store;
 mod kvorum_v1;
+mod leaderless;
 mod learner;
 mod limits;
 mod lists;
@@ -31,7 +32,6 @@ mod raft_kv;
 mod refusals;
 mod replica;
 mod rest;
-mod surfaces;
 mod tls_port;
 mod urgent;
 mod v1;

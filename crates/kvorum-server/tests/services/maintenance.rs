@@ -327,7 +327,7 @@ async fn hashes_and_snapshots_wait_for_another_sort_but_not_for_a_download() {
     let hash = async || client().await.hash(etcd::HashRequest {}).await;
     let snapshot = async |format| client().await.snapshot(snapshot_in(format)).await;
 
-    let other_sort = server.core.reads.place_to_sort().await;
+    let other_sort = server.api.reads.place_to_sort().await;
     snapshot("kvorum").await.unwrap();
     tokio::select! {
         result = hash_kv() => panic!("{result:?}"),
@@ -353,7 +353,7 @@ async fn a_hash_stops_when_its_caller_gives_up() {
         .unwrap();
     let (begin, begun) = oneshot::channel();
     let (end, was_stopped) = oneshot::channel();
-    let long_hash = server.core.reads.sorting(|state| {
+    let long_hash = server.api.reads.sorting(|state| {
         begin.send(()).unwrap();
         let deadline = Instant::now() + Duration::from_secs(30);
         let mut hashes =

@@ -3,12 +3,14 @@
 
 use std::time::Duration;
 
-use kvorum_node::{ReadFailure, WriteFailure};
 use kvorum_options::CompatOptions;
 use kvorum_proto::Outcome;
 use kvorum_proto::etcdserverpb::kv_client::KvClient;
-use kvorum_proto::kv_pb::{self as pb, kv_service_client::KvServiceClient};
-use kvorum_proto::raft_pb::{InfoRequest, InfoResponse, raft_service_client::RaftServiceClient};
+use kvorum_proto::kv_pb::kv_service_client::KvServiceClient;
+use kvorum_proto::kv_pb::{self as pb};
+use kvorum_proto::raft_pb::raft_service_client::RaftServiceClient;
+use kvorum_proto::raft_pb::{InfoRequest, InfoResponse};
+use kvorum_replica::{ReadFailure, WriteFailure};
 use tonic::{Code, Request};
 
 use crate::etcd_kv::put;
@@ -155,7 +157,7 @@ async fn its_calls_between_members_are_not_served() {
 
 fn with_cors(origins: &[&str]) -> Server {
     Server::with(Setting {
-        surfaces: CompatOptions {
+        compat: CompatOptions {
             cors: origins.iter().map(|origin| (*origin).to_owned()).collect(),
             ..CompatOptions::default()
         },

@@ -7,11 +7,14 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use kvorum_api::replica::handle::StoreUpkeep;
 use kvorum_api::space::Fill;
 use kvorum_model::Quotas;
-use kvorum_node::{ReadFailure, Readiness, WriteFailure};
-use kvorum_proto::etcdserverpb::{RangeRequest, kv_client::KvClient};
-use kvorum_proto::kv::{self, kv_store_client::KvStoreClient};
-use kvorum_proto::kv_pb::{self, kv_service_client::KvServiceClient};
+use kvorum_proto::etcdserverpb::RangeRequest;
+use kvorum_proto::etcdserverpb::kv_client::KvClient;
+use kvorum_proto::kv::kv_store_client::KvStoreClient;
+use kvorum_proto::kv::{self};
+use kvorum_proto::kv_pb::kv_service_client::KvServiceClient;
+use kvorum_proto::kv_pb::{self};
 use kvorum_proto::{OUTCOME, Outcome};
+use kvorum_replica::{ReadFailure, Readiness, WriteFailure};
 use serde_json::json;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
@@ -290,7 +293,7 @@ async fn exceed_soft_quota(server: &Server) {
         members: 1,
         ..Fill::default()
     };
-    tokio::spawn(server.core.clone().monitor_space());
+    tokio::spawn(server.api.clone().monitor_space());
     let metrics = server.handle.store_metrics();
     server
         .port

@@ -1,6 +1,6 @@
 //! The replica behind the tests, and a server before it.
 //!
-//! The server gets its [`Core`] from [`MemberOptions`] and its routes from [`routes_of`], as a member of the binary does.
+//! The server gets its [`MemberApi`] from [`MemberOptions`] and its routes from [`routes_of`], as a member of the binary does.
 //! The replica and the other members are scripted.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -11,14 +11,14 @@ use std::time::{Duration, Instant};
 use kvorum_api::admin::operations::Answer;
 use kvorum_api::audit::Audit;
 use kvorum_api::auth::jwt::Jwt;
-use kvorum_api::core::Core;
-use kvorum_api::core::access::reads::Reads;
-use kvorum_api::core::conditions::Conditions;
-use kvorum_api::core::peers::PeerCalls;
-use kvorum_api::core::report::Reporter;
-use kvorum_api::core::site::{Cards, Question, Silence, Unanswered};
-use kvorum_api::core::standby::AskSource;
 use kvorum_api::grpc::routes::RoutesBuilder;
+use kvorum_api::member::MemberApi;
+use kvorum_api::member::access::reads::Reads;
+use kvorum_api::member::conditions::Conditions;
+use kvorum_api::member::peers::PeerCalls;
+use kvorum_api::member::report::Reporter;
+use kvorum_api::member::site::{Cards, Question, Silence, Unanswered};
+use kvorum_api::member::standby::AskSource;
 use kvorum_api::memory::budget::Budget;
 use kvorum_api::memory::write_budget::WriteBudget;
 use kvorum_api::metrics::Metrics;
@@ -31,18 +31,17 @@ use kvorum_model::{LogEntry, MemberRecord};
 use kvorum_mvcc::follow::Following;
 use kvorum_mvcc::watch::HubOptions;
 use kvorum_mvcc::{ApplyEntry, ClusterState, Founding, MemStore, Payload, StateMachine};
-use kvorum_node::{
-    AdminError, AdminReply, AdminRequest, LeaseAnswer, LeaseAsk, NodeStatus, ReadFailure, WriteFailure,
-};
-use kvorum_options::MemberOptions;
 use kvorum_options::etcd::Serves;
-use kvorum_options::{Address, AuthOptions, BCRYPT_COST_MIN, CompatOptions};
+use kvorum_options::{Address, AuthOptions, BCRYPT_COST_MIN, CompatOptions, MemberOptions};
 use kvorum_port::http::{HttpLimits, HttpServer, Phase, listen};
 use kvorum_proto::kvorum::v1::{
     JoinRequest, JoinResponse, PeerChangeRequest, PeerChangeResponse, PeerReportRequest, PeerReportResponse,
     PeerWriteRequest, PeerWriteResponse,
 };
 use kvorum_raft::{Configuration, LogId, Role};
+use kvorum_replica::{
+    AdminError, AdminReply, AdminRequest, LeaseAnswer, LeaseAsk, ReadFailure, ReplicaStatus, WriteFailure,
+};
 use kvorum_server::offers::routes_of;
 use tonic::Status;
 use tonic::transport::Channel;
@@ -111,7 +110,7 @@ pub struct Setting {
     pub hub: HubOptions,
     pub progress_interval: Duration,
     pub workers: usize,
-    pub surfaces: CompatOptions,
+    pub compat: CompatOptions,
     pub auth: AuthOptions,
     pub audit: Audit,
     pub jwt: Option<Jwt>,
@@ -135,7 +134,7 @@ impl Default for Setting {
             hub: HubOptions::default(),
             progress_interval: Duration::from_secs(600),
             workers: 2,
-            surfaces: CompatOptions::default(),
+            compat: CompatOptions::default(),
             auth: AuthOptions {
                 bcrypt_cost: BCRYPT_COST_MIN,
                 ..AuthOptions::default()
@@ -164,7 +163,7 @@ impl Setting {
         options.limits.write_bytes_max = self.write_bytes_max;
         options.limits.range_bytes_max = self.range_bytes_max;
         options.etcd.watch_progress = self.progress_interval;
-        options.surfaces = self.surfaces.clone();
+        options.compat = self.compat.clone();
         options.auth = self.auth;
         (self.configure)(&mut options);
         options
@@ -173,7 +172,7 @@ impl Setting {
 
 pub struct Server {
     pub address: SocketAddr,
-    pub core: Core,
+    pub api: MemberApi,
     pub handle: ReplicaHandle,
     pub port: ReplicaPort,
     pub behaviour: Arc<Mutex<Behaviour>>,
@@ -194,7 +193,7 @@ enum Control {
 }
 
 /// The state of a leader of two voters.
-pub fn status() -> NodeStatus {
+pub fn status() -> ReplicaStatus {
     let record = |id, name: &str| MemberRecord {
         id,
         name: name.to_owned(),
@@ -205,7 +204,7 @@ pub fn status() -> NodeStatus {
         promote_when_ready: false,
     };
     let members = BTreeMap::from([(MEMBER, record(MEMBER, "n7")), (OTHER, record(OTHER, "n9"))]);
-    NodeStatus {
+    ReplicaStatus {
         id: MEMBER,
         term: TERM,
         leader: MEMBER,
@@ -229,7 +228,7 @@ pub fn status() -> NodeStatus {
         leader_changes: 4,
         divergence: None,
         is_published: true,
-        readiness: kvorum_node::Readiness::Ready,
+        readiness: kvorum_replica::Readiness::Ready,
         is_stranded: false,
         time_ms: 0,
         cluster: Arc::new(ClusterState {
@@ -300,7 +299,7 @@ impl Server {
             forward_write: setting.forward_write,
         };
         let reporter = reporter(&options, &handle, &hub, &setting.audit);
-        let core = Core {
+        let api = MemberApi {
             options: Arc::new(options),
             handle: handle.clone(),
             reads: Reads::new(handle.clone(), budget.clone()),
@@ -326,9 +325,9 @@ impl Server {
             let pending = pending.clone();
             async move { pending.dispatch(worker).await }
         };
-        let listeners = vec![(listener, routes_of(RoutesBuilder::default(), &core, Serves::All))];
+        let listeners = vec![(listener, routes_of(RoutesBuilder::default(), &api, Serves::All))];
         let limits = HttpLimits {
-            names_clients: core.audit.is_on(),
+            names_clients: api.audit.is_on(),
             ..setting.limits
         };
         let http = HttpServer::start(listeners, limits, setting.workers, phase, background).unwrap();
@@ -342,7 +341,7 @@ impl Server {
         let address = http.addresses()[0];
         Server {
             address,
-            core,
+            api,
             handle,
             port,
             behaviour,
@@ -372,10 +371,10 @@ impl Server {
     }
 
     /// Publishes another state of the replica.
-    pub fn publish(&self, change: impl FnOnce(&mut NodeStatus)) {
+    pub fn publish(&self, change: impl FnOnce(&mut ReplicaStatus)) {
         let mut status = status();
         change(&mut status);
-        self.port.publish_node(status);
+        self.port.publish_replica(status);
     }
 }
 
@@ -584,7 +583,7 @@ fn replicate(
                     }
                     _ => {}
                 }
-                port.publish_node(status);
+                port.publish_replica(status);
             }
             let result = now.admin.clone().map_or(Ok(reply), Err);
             port.pending().admin_done(admin.id, result);

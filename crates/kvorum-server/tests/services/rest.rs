@@ -1,7 +1,7 @@
 use std::time::Duration;
 
-use kvorum_node::{ReadFailure, WriteFailure};
 use kvorum_proto::etcdserverpb::kv_client::KvClient;
+use kvorum_replica::{ReadFailure, WriteFailure};
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -532,7 +532,8 @@ async fn probes() {
 
 #[tokio::test]
 async fn alarms_are_in_the_probes_until_they_are_excluded() {
-    use kvorum_proto::etcdserverpb::{self as pb, maintenance_client::MaintenanceClient};
+    use kvorum_proto::etcdserverpb::maintenance_client::MaintenanceClient;
+    use kvorum_proto::etcdserverpb::{self as pb};
     let server = Server::start();
     let mut maintenance = MaintenanceClient::new(server.channel().await);
     for alarm in [pb::AlarmType::Nospace, pb::AlarmType::Corrupt] {

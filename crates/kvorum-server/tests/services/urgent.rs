@@ -20,7 +20,7 @@ async fn beside_long_reads(guarded: &Guarded, calls: impl Future<Output = ()>) {
     let mut unfinished = Vec::new();
     for _ in 0..32 {
         let (finish, finished) = mpsc::channel::<()>();
-        let reads = guarded.server.core.reads.clone();
+        let reads = guarded.server.api.reads.clone();
         tokio::spawn(async move { reads.on_thread(move || finished.recv()).await });
         unfinished.push(finish);
     }
@@ -125,12 +125,12 @@ async fn a_large_revocation_waits_for_the_one_before_it_and_a_small_one_does_not
     for n in 0..600 {
         attach(&guarded, &format!("own/{n}"), 1).await;
     }
-    let core = &guarded.server.core;
+    let api = &guarded.server.api;
     let revoke = async |id, timeout| {
         let mut request = guarded.request("user", ());
         request.set_timeout(timeout);
-        let context = Context::of(&request, &core.handle).unwrap();
-        core.revoke_lease(&context, id).await.unwrap_err().cause
+        let context = Context::of(&request, &api.handle).unwrap();
+        api.revoke_lease(&context, id).await.unwrap_err().cause
     };
 
     // No write is answered, so a revocation that was proposed times out.

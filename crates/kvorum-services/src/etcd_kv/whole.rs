@@ -1,15 +1,15 @@
 //! The answers of the KV service as whole messages, for locks and elections. These calls are not counted as RPCs.
 
-use kvorum_api::core::access::answers::Answer;
-use kvorum_api::core::access::reads::Answered;
+use kvorum_api::context::Context;
+use kvorum_api::errors::unexpected_reply;
+use kvorum_api::member::access::answers::Answer;
+use kvorum_api::member::access::reads::Answered;
 use kvorum_model::{Command, Reply, TxnRequest};
 use kvorum_proto::convert::{delete_response, range_response, txn_response};
 use kvorum_proto::etcdserverpb as pb;
 use tonic::{Request, Response, Status};
 
 use super::{EtcdKv, holding, parse_range};
-use kvorum_api::context::Context;
-use kvorum_api::errors::unexpected_reply;
 
 impl EtcdKv {
     pub(crate) async fn whole_range(

@@ -5,18 +5,18 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use kvorum_api::activity::{merge_top, now_ms};
 use kvorum_api::audit::Subject;
-use kvorum_api::core::Core;
-use kvorum_api::core::member_list::members;
+use kvorum_api::context::Context;
 use kvorum_api::limits::merge_holders;
+use kvorum_api::member::MemberApi;
+use kvorum_api::member::member_list::members;
 use kvorum_api::names::member_name;
-use kvorum_node::{NodeStatus, Upgrade};
 use kvorum_proto::kvorum::v1 as pb;
 use kvorum_proto::kvorum::v1::member_report::Reach;
+use kvorum_replica::{ReplicaStatus, Upgrade};
 use tonic::Status;
 
 use super::doctor::Cluster;
 use super::limit;
-use kvorum_api::context::Context;
 
 /// How long another member may take to answer.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -24,23 +24,23 @@ const PATIENCE: Duration = Duration::from_secs(2);
 const PINGS: usize = 3;
 
 pub(super) async fn top(
-    core: &Core,
+    api: &MemberApi,
     context: &Context,
     request: pb::TopRequest,
 ) -> Result<pb::TopResponse, Status> {
-    core.require_token(context, Subject::Nothing)?;
-    core.require_admin_or(context, Subject::Nothing, |_, _| false)
+    api.require_token(context, Subject::Nothing)?;
+    api.require_admin_or(context, Subject::Nothing, |_, _| false)
         .await?;
     let question = pb::PeerReportRequest {
         top: Some(request),
         ..pb::PeerReportRequest::default()
     };
-    let members = named_members(core, &core.handle.status());
+    let members = named_members(api, &api.handle.status());
     let deadline = deadline(context);
     let answers = join_all(
         members
             .iter()
-            .map(|member| ask(core, member.id, question.clone(), deadline)),
+            .map(|member| ask(api, member.id, question.clone(), deadline)),
     )
     .await;
     let (mut parts, mut missing) = (Vec::new(), Vec::new());
@@ -64,14 +64,14 @@ pub(super) async fn top(
 }
 
 pub(super) async fn checkup(
-    core: &Core,
+    api: &MemberApi,
     context: &Context,
     request: pb::CheckupRequest,
 ) -> Result<pb::CheckupResponse, Status> {
-    let observer = core.require_observer(context).await?;
-    let (status, deadline) = (core.handle.status(), deadline(context));
-    let reports = named_members(core, &status).into_iter();
-    let mut reports = join_all(reports.map(|member| report(core, member, request, deadline))).await;
+    let observer = api.require_observer(context).await?;
+    let (status, deadline) = (api.handle.status(), deadline(context));
+    let reports = named_members(api, &status).into_iter();
+    let mut reports = join_all(reports.map(|member| report(api, member, request, deadline))).await;
     if !observer.is_admin {
         reports.iter_mut().for_each(hide_keys);
     }
@@ -80,9 +80,9 @@ pub(super) async fn checkup(
         reports: &reports,
         own_id: status.id,
         now_ms: now_ms(),
-        is_auth_enabled: core.handle.state().auth().is_enabled(),
-        is_following: core.handle.state().is_following(),
-        site: core.handle.site_status(),
+        is_auth_enabled: api.handle.state().auth().is_enabled(),
+        is_following: api.handle.state().is_following(),
+        site: api.handle.site_status(),
         election_timeout_ms: status.cluster.election_timeout_ms,
         joining: records
             .filter(|record| record.promote_when_ready)
@@ -91,7 +91,7 @@ pub(super) async fn checkup(
         upgrade: Some(Upgrade::of(&status))
             .filter(|upgrade| upgrade.target > upgrade.level)
             .map(|upgrade| (upgrade.older, upgrade.is_held)),
-        wanted: core.wanted.as_deref().map(|wanted| wanted.now(&status.cluster)),
+        wanted: api.wanted.as_deref().map(|wanted| wanted.now(&status.cluster)),
     };
     Ok(pb::CheckupResponse {
         member_id: status.id,
@@ -103,12 +103,12 @@ pub(super) async fn checkup(
 }
 
 pub(super) async fn backup(
-    core: &Core,
+    api: &MemberApi,
     context: &Context,
     _: pb::BackupRequest,
 ) -> Result<pb::BackupStatus, Status> {
-    core.require_observer(context).await?;
-    Ok(core.backup.as_ref().map(|report| report()).unwrap_or_default())
+    api.require_observer(context).await?;
+    Ok(api.backup.as_ref().map(|report| report()).unwrap_or_default())
 }
 
 /// Removes what tells about keys that the caller may not read.
@@ -126,30 +126,30 @@ fn deadline(context: &Context) -> Instant {
 }
 
 /// The members by name. An initial member that has never started has its configured name.
-fn named_members(core: &Core, status: &NodeStatus) -> Vec<pb::Member> {
+fn named_members(api: &MemberApi, status: &ReplicaStatus) -> Vec<pb::Member> {
     let mut members = members(status);
     for member in &mut members {
-        member.name = member_name(status, &core.handle.identity().founders, member.id);
+        member.name = member_name(status, &api.handle.identity().founders, member.id);
     }
     members.sort_by(|one, other| one.name.cmp(&other.name));
     members
 }
 
 async fn ask(
-    core: &Core,
+    api: &MemberApi,
     id: u64,
     request: pb::PeerReportRequest,
     deadline: Instant,
 ) -> Result<pb::PeerReportResponse, Status> {
-    if id == core.handle.identity().member_id {
-        return core.reporter.answer(&core.metrics, request).await;
+    if id == api.handle.identity().member_id {
+        return api.reporter.answer(&api.metrics, request).await;
     }
-    let answer = tokio::time::timeout_at(deadline.into(), core.peers.report(id, request)).await;
+    let answer = tokio::time::timeout_at(deadline.into(), api.peers.report(id, request)).await;
     answer.map_err(|_| Status::unavailable("kvorum: the member does not answer"))?
 }
 
 async fn report(
-    core: &Core,
+    api: &MemberApi,
     member: pb::Member,
     request: pb::CheckupRequest,
     deadline: Instant,
@@ -158,13 +158,13 @@ async fn report(
         checkup: Some(request),
         ..pb::PeerReportRequest::default()
     };
-    let (mut report, reach) = match ask(core, member.id, question, deadline).await {
+    let (mut report, reach) = match ask(api, member.id, question, deadline).await {
         Ok(answer) => (answer.report.unwrap_or_default(), Reach::Answered),
         Err(_) => (pb::MemberReport::default(), Reach::Unreachable),
     };
-    if reach == Reach::Answered && member.id != core.handle.identity().member_id {
+    if reach == Reach::Answered && member.id != api.handle.identity().member_id {
         (report.round_trip_us, report.clock_ahead_ms) =
-            ping(core, member.id, deadline).await.unwrap_or_default();
+            ping(api, member.id, deadline).await.unwrap_or_default();
     }
     pb::MemberReport {
         member: Some(member),
@@ -174,11 +174,11 @@ async fn report(
 }
 
 /// The round trip to a member in µs, and how far its clock is ahead for certain, in ms.
-async fn ping(core: &Core, id: u64, deadline: Instant) -> Option<(u64, i64)> {
+async fn ping(api: &MemberApi, id: u64, deadline: Instant) -> Option<(u64, i64)> {
     let mut pings = Vec::new();
     while pings.len() < PINGS {
         let (started, before_ms) = (Instant::now(), now_ms());
-        let Ok(answer) = ask(core, id, pb::PeerReportRequest::default(), deadline).await else {
+        let Ok(answer) = ask(api, id, pb::PeerReportRequest::default(), deadline).await else {
             break;
         };
         let possible = answer.now_ms.max(before_ms).min(now_ms());

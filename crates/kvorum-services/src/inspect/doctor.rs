@@ -6,7 +6,7 @@ mod sites;
 mod space;
 
 use kvorum_api::condition::Condition;
-use kvorum_api::core::report::unequal_members;
+use kvorum_api::member::report::unequal_members;
 use kvorum_model::shell::word;
 use kvorum_model::units::rounded_size;
 use kvorum_proto::kvorum::v1::finding::Severity::{self, Critical, Warning};

@@ -7,8 +7,9 @@ mod undo;
 
 use bytes::Bytes;
 use kvorum_api::audit::Subject;
-use kvorum_api::core::Core;
+use kvorum_api::context::Context;
 use kvorum_api::grpc::service::Service;
+use kvorum_api::member::MemberApi;
 use kvorum_api::rpc;
 use kvorum_api::space::advice::share_of;
 use kvorum_api::versions::version_message;
@@ -18,25 +19,23 @@ use kvorum_proto::kvorum::v1 as pb;
 use kvorum_proto::status_of;
 use tonic::Status;
 
-use kvorum_api::context::Context;
-
 /// The most items in one response.
 const LIMIT_MAX: u32 = 10_000;
 const SIZES_MAX: u32 = 1000;
 const SEARCH_TEXT_BYTES_MAX: usize = 1024;
 
-pub(crate) fn service(core: Core) -> Service<Core> {
+pub(crate) fn service(api: MemberApi) -> Service<MemberApi> {
     /// Each handler takes the request's context and message, and then what its `with` reads from the metadata.
     macro_rules! methods {
         ($($name:literal => $handler:path $(| with $option:path)?,)*) => {
-            Service::new("kvorum.v1.Inspect", core)
-                $(.unary($name, |core, request| Box::pin(async move {
+            Service::new("kvorum.v1.Inspect", api)
+                $(.unary($name, |api, request| Box::pin(async move {
                     let call = async {
-                        let context = Context::of(&request, &core.handle)?;
+                        let context = Context::of(&request, &api.handle)?;
                         let (_metadata, _, message) = request.into_parts();
-                        $handler(core, &context, message $(, $option(&_metadata)?)?).await
+                        $handler(api, &context, message $(, $option(&_metadata)?)?).await
                     };
-                    core.counted(rpc!(concat!("Inspect/", $name)), call).await
+                    api.counted(rpc!(concat!("Inspect/", $name)), call).await
                 })))*
         };
     }
@@ -65,13 +64,17 @@ fn invalid(text: &str) -> Status {
     Status::invalid_argument(format!("kvorum: {text}"))
 }
 
-async fn list(core: &Core, context: &Context, request: pb::ListRequest) -> Result<pb::ListResponse, Status> {
+async fn list(
+    api: &MemberApi,
+    context: &Context,
+    request: pb::ListRequest,
+) -> Result<pb::ListResponse, Status> {
     let part = Part::new(
         request.revision,
         request.start,
         limit(request.limit, 1000, LIMIT_MAX),
     );
-    core.inspect(context, Scope::prefix(request.prefix), move |seen| {
+    api.inspect(context, Scope::prefix(request.prefix), move |seen| {
         let folder = seen.inspector.list(&seen.scope, &part)?;
         let children = folder.children.items.into_iter().map(|child| {
             let metadata = child.metadata.unwrap_or_default();
@@ -97,7 +100,7 @@ async fn list(core: &Core, context: &Context, request: pb::ListRequest) -> Resul
 }
 
 async fn search(
-    core: &Core,
+    api: &MemberApi,
     context: &Context,
     request: pb::SearchRequest,
 ) -> Result<pb::SearchResponse, Status> {
@@ -114,7 +117,7 @@ async fn search(
     if !(1..=SEARCH_TEXT_BYTES_MAX).contains(&query.text.len()) {
         return Err(invalid("the text to search for must have 1 to 1024 bytes"));
     }
-    core.inspect(context, Scope::prefix(request.prefix), move |seen| {
+    api.inspect(context, Scope::prefix(request.prefix), move |seen| {
         let (found, searched) = seen.inspector.search(&seen.scope, &query, &part)?;
         let matches = found.items.into_iter().map(|found| {
             let in_value = found.excerpt.is_some();
@@ -139,7 +142,7 @@ async fn search(
 }
 
 async fn usage(
-    core: &Core,
+    api: &MemberApi,
     context: &Context,
     request: pb::UsageRequest,
 ) -> Result<pb::UsageResponse, Status> {
@@ -150,8 +153,8 @@ async fn usage(
         live_bytes: size.live_bytes,
         history_bytes: size.history_bytes,
     };
-    let unflushed_bytes = core.handle.fill().unflushed_bytes;
-    core.inspect(context, Scope::prefix(request.prefix), move |seen| {
+    let unflushed_bytes = api.handle.fill().unflushed_bytes;
+    api.inspect(context, Scope::prefix(request.prefix), move |seen| {
         let usage = seen
             .inspector
             .usage(&seen.scope, limit(request.limit, 20, SIZES_MAX))?;
@@ -181,7 +184,7 @@ async fn usage(
 }
 
 async fn versions(
-    core: &Core,
+    api: &MemberApi,
     context: &Context,
     request: pb::VersionsRequest,
 ) -> Result<pb::VersionsResponse, Status> {
@@ -191,7 +194,7 @@ async fn versions(
         limit(request.limit, 100, LIMIT_MAX),
     );
     let part = part.with_values(request.value_bytes_max as usize);
-    core.inspect(context, one_key(request.key.clone())?, move |seen| {
+    api.inspect(context, one_key(request.key.clone())?, move |seen| {
         let (versions, next) = seen.inspector.versions(&seen.scope, &part)?;
         Ok(pb::VersionsResponse {
             versions: versions
@@ -205,7 +208,7 @@ async fn versions(
 }
 
 async fn changes(
-    core: &Core,
+    api: &MemberApi,
     context: &Context,
     request: pb::ChangesRequest,
 ) -> Result<pb::ChangesResponse, Status> {
@@ -218,7 +221,7 @@ async fn changes(
         limit(request.limit, 1000, LIMIT_MAX),
     );
     let part = part.with_values(request.value_bytes_max as usize);
-    core.inspect(context, Scope::prefix(request.prefix), move |seen| {
+    api.inspect(context, Scope::prefix(request.prefix), move |seen| {
         let found = seen.inspector.changes(&seen.scope, request.after, &part)?;
         Ok(pb::ChangesResponse {
             revision: found.revision,
@@ -234,7 +237,11 @@ async fn changes(
     .await
 }
 
-async fn diff(core: &Core, context: &Context, request: pb::DiffRequest) -> Result<pb::DiffResponse, Status> {
+async fn diff(
+    api: &MemberApi,
+    context: &Context,
+    request: pb::DiffRequest,
+) -> Result<pb::DiffResponse, Status> {
     if request.from < 1 || (1..request.from).contains(&request.revision) {
         return Err(invalid(
             "`from` must be a revision of at least 1, and not after `revision`",
@@ -246,7 +253,7 @@ async fn diff(core: &Core, context: &Context, request: pb::DiffRequest) -> Resul
         limit(request.limit, 1000, LIMIT_MAX),
     );
     let part = part.with_values(request.value_bytes_max as usize);
-    core.inspect(context, Scope::prefix(request.prefix), move |seen| {
+    api.inspect(context, Scope::prefix(request.prefix), move |seen| {
         let found = seen
             .inspector
             .differences(&seen.scope, Span::new(request.from, None), &part)?;
@@ -261,22 +268,22 @@ async fn diff(core: &Core, context: &Context, request: pb::DiffRequest) -> Resul
 }
 
 async fn permits(
-    core: &Core,
+    api: &MemberApi,
     context: &Context,
     request: pb::PermitsRequest,
 ) -> Result<pb::PermitsResponse, Status> {
     let subject = Subject::User(&request.user);
-    core.require_token(context, subject)?;
+    api.require_token(context, subject)?;
     if !context.local {
-        core.barrier(context).await?;
+        api.barrier(context).await?;
     }
     let is_own = |_: &_, caller: &str| request.user.is_empty() || request.user == caller;
-    core.require_admin_or(context, subject, is_own).await?;
-    let caller = core
+    api.require_admin_or(context, subject, is_own).await?;
+    let caller = api
         .user(context, subject)
         .await
         .map_err(|error| status_of(&error))?;
-    let auth = core.handle.state().auth();
+    let auth = api.handle.state().auth();
     let user = Some(request.user).filter(|user| !user.is_empty()).or(caller);
     let login = pb::Login {
         has_password: user.as_ref().is_some_and(|user| auth.has_password(user)),

@@ -1,8 +1,9 @@
 //! Turns times into revisions, and revisions into times.
 
 use kvorum_api::activity::now_ms;
-use kvorum_api::core::Core;
-use kvorum_api::core::access::inspection::not_kept;
+use kvorum_api::context::Context;
+use kvorum_api::member::MemberApi;
+use kvorum_api::member::access::inspection::not_kept;
 use kvorum_api::time::rfc_3339;
 use kvorum_model::{Error, Revision};
 use kvorum_mvcc::inspect::Inspector;
@@ -11,16 +12,14 @@ use kvorum_proto::kvorum::v1::moment_request::Moment;
 use kvorum_proto::status_of;
 use tonic::Status;
 
-use kvorum_api::context::Context;
-
 pub(super) async fn moment(
-    core: &Core,
+    api: &MemberApi,
     context: &Context,
     request: pb::MomentRequest,
 ) -> Result<pb::MomentResponse, Status> {
     let now_ms = now_ms();
     let ask = |inspector: &Inspector| {
-        let has_times = core.handle.state().cluster().has_revision_times();
+        let has_times = api.handle.state().cluster().has_revision_times();
         let revision = match request.moment {
             None | Some(Moment::Revision(..=0)) => inspector.revision(),
             Some(Moment::Revision(revision)) => kept(revision, inspector)?,
@@ -37,7 +36,7 @@ pub(super) async fn moment(
             now_ms,
         })
     };
-    core.inspect_times(context, ask).await?
+    api.inspect_times(context, ask).await?
 }
 
 fn kept(revision: Revision, inspector: &Inspector) -> Result<Revision, Status> {

@@ -7,8 +7,10 @@
 //! A key gets a lease only by a write, so the comparison also protects a lock that is taken after the plan.
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use kvorum_api::core::Core;
-use kvorum_api::core::access::inspection::Inspection;
+use kvorum_api::context::Context;
+use kvorum_api::errors::unexpected_reply;
+use kvorum_api::member::MemberApi;
+use kvorum_api::member::access::inspection::Inspection;
 use kvorum_model::{
     Command, Compare, CompareResult, CompareTarget, DeleteRangeRequest, Error, KeyRange, PutRequest, Reply,
     RequestOp, TxnRequest,
@@ -22,8 +24,6 @@ use tonic::Status;
 use tonic::metadata::MetadataMap;
 
 use super::{LIMIT_MAX, difference, invalid, limit, one_key};
-use kvorum_api::context::Context;
-use kvorum_api::errors::unexpected_reply;
 
 /// What a key takes in a transaction beside its value and two copies of its name, in bytes.
 const STEP_OVERHEAD_BYTES: usize = 128;
@@ -53,17 +53,17 @@ impl Leased {
 }
 
 pub(super) async fn plan(
-    core: &Core,
+    api: &MemberApi,
     context: &Context,
     request: pb::UndoRequest,
     leased: Leased,
 ) -> Result<pb::UndoResponse, Status> {
     let value_bytes_max = request.value_bytes_max as usize;
-    planned(core, context, request, leased, value_bytes_max).await
+    planned(api, context, request, leased, value_bytes_max).await
 }
 
 pub(super) async fn undo(
-    core: &Core,
+    api: &MemberApi,
     context: &Context,
     request: pb::UndoRequest,
     leased: Leased,
@@ -75,10 +75,10 @@ pub(super) async fn undo(
         ..context.clone()
     };
     let value_bytes_max = request.value_bytes_max as usize;
-    let plan = planned(core, &context, request.clone(), leased, usize::MAX).await;
+    let plan = planned(api, &context, request.clone(), leased, usize::MAX).await;
     let plan = plan.map_err(|status| Outcome::NotApplied.mark(status))?;
     // After a failure, some keys may have been written.
-    let mut plan = carry_out(core, &context, request, leased, plan)
+    let mut plan = carry_out(api, &context, request, leased, plan)
         .await
         .map_err(|status| Outcome::Unknown.mark(status))?;
     for difference in plan.steps.iter_mut().flat_map(|step| &mut step.difference) {
@@ -89,7 +89,7 @@ pub(super) async fn undo(
 }
 
 async fn planned(
-    core: &Core,
+    api: &MemberApi,
     context: &Context,
     request: pb::UndoRequest,
     leased: Leased,
@@ -111,7 +111,7 @@ async fn planned(
         limit(request.limit, 1000, LIMIT_MAX),
     );
     let span = Span::new(request.to, (request.until != 0).then_some(request.until));
-    core.inspect(context, scope, move |seen| {
+    api.inspect(context, scope, move |seen| {
         let found = seen
             .inspector
             .differences(&seen.scope, span, &part.with_values(value_bytes_max))?;
@@ -181,13 +181,13 @@ fn groups(steps: Vec<pb::UndoStep>, keys_max: usize, bytes_max: usize) -> Vec<Ve
 /// Reverts the keys of a plan, many in each transaction. If one fails, a new plan tells which key was in the way, and leaves out
 /// those that another undo has reverted meanwhile. In the last round each key has its own transaction, and so its own verdict.
 async fn carry_out(
-    core: &Core,
+    api: &MemberApi,
     context: &Context,
     mut request: pb::UndoRequest,
     leased: Leased,
     mut plan: pb::UndoResponse,
 ) -> Result<pb::UndoResponse, Status> {
-    let (limits, mut done) = (core.handle.limits(), Vec::new());
+    let (limits, mut done) = (api.handle.limits(), Vec::new());
     request.revision = plan.revision;
     for round in 1..=ROUNDS {
         let steps = plan
@@ -197,7 +197,7 @@ async fn carry_out(
         let keys_max = if round < ROUNDS { limits.txn_ops_max } else { 1 };
         let writes = groups(steps, keys_max, limits.request_bytes_max / 2).into_iter();
         let writes =
-            writes.map(|group| async { Ok::<_, Status>((write(core, context, &group).await?, group)) });
+            writes.map(|group| async { Ok::<_, Status>((write(api, context, &group).await?, group)) });
         let results: Vec<_> = stream::iter(writes)
             .buffer_unordered(WRITES_AT_ONCE)
             .try_collect()
@@ -213,7 +213,7 @@ async fn carry_out(
         if is_complete {
             break;
         }
-        plan = planned(core, context, request.clone(), leased, usize::MAX).await?;
+        plan = planned(api, context, request.clone(), leased, usize::MAX).await?;
     }
     let key = |step: &pb::UndoStep| step.difference.as_ref().map(|difference| difference.key.clone());
     // A key that was reverted, and then changed by somebody else, is in the new plan, too. The sort keeps its first verdict in front.
@@ -223,14 +223,14 @@ async fn carry_out(
     Ok(pb::UndoResponse { steps: done, ..plan })
 }
 
-async fn write(core: &Core, context: &Context, group: &[pb::UndoStep]) -> Result<Verdict, Status> {
+async fn write(api: &MemberApi, context: &Context, group: &[pb::UndoStep]) -> Result<Verdict, Status> {
     let txn = transaction(group.iter().flat_map(|step| &step.difference));
     // A value that just fitted into a put must fit here with its comparison.
     let context = Context {
         extra_bytes: txn.compare[0].range.key.len() + STEP_OVERHEAD_BYTES,
         ..context.clone()
     };
-    match core.write(&context, Command::Txn(txn)).await {
+    match api.write(&context, Command::Txn(txn)).await {
         Ok(answer) => match answer.reply {
             Reply::Txn(txn) if txn.succeeded => Ok(Verdict::Revert),
             Reply::Txn(_) => Ok(Verdict::ChangedMeanwhile),

@@ -1,6 +1,7 @@
 //! Changes the cluster's quota and soft quota. Both are one setting, so two operators cannot leave the soft quota above the quota.
 
-use kvorum_api::core::Core;
+use kvorum_api::context::Context;
+use kvorum_api::member::MemberApi;
 use kvorum_api::space::{Limits, setting};
 use kvorum_model::units::rounded_size;
 use kvorum_model::{Command, Quotas, Setting};
@@ -8,15 +9,13 @@ use kvorum_proto::Outcome;
 use kvorum_proto::kvorum::v1::QuotaChange;
 use tonic::Status;
 
-use kvorum_api::context::Context;
-
 /// A smaller limit is a size whose unit was forgotten.
 const LIMIT_BYTES_MIN: u64 = 1 << 20;
 /// etcd's status has the quota as a signed number.
 const LIMIT_BYTES_MAX: u64 = i64::MAX as u64;
 
 /// The quotas after a change, or `None` if it changes nothing.
-pub(super) fn changed(core: &Core, change: QuotaChange) -> Result<Option<Quotas>, Status> {
+pub(super) fn changed(api: &MemberApi, change: QuotaChange) -> Result<Option<Quotas>, Status> {
     for bytes in [change.quota_bytes(), change.soft_quota_bytes()] {
         if bytes != 0 && !(LIMIT_BYTES_MIN..=LIMIT_BYTES_MAX).contains(&bytes) {
             return Err(Status::invalid_argument(format!(
@@ -24,13 +23,13 @@ pub(super) fn changed(core: &Core, change: QuotaChange) -> Result<Option<Quotas>
             )));
         }
     }
-    let current = core.handle.state().cluster().quotas.unwrap_or_default();
+    let current = api.handle.state().cluster().quotas.unwrap_or_default();
     let wanted = setting::changed(current, change);
     if wanted == current {
         return Ok(None);
     }
 
-    let member = core.conditions().quota_status();
+    let member = api.conditions().quota_status();
     let limits = Limits::new(wanted, member.member_quota_bytes);
     if (1..limits.soft_quota_bytes).contains(&limits.quota_bytes) {
         return Err(Status::failed_precondition(format!(
@@ -52,12 +51,12 @@ pub(super) fn changed(core: &Core, change: QuotaChange) -> Result<Option<Quotas>
     }))
 }
 
-pub(super) async fn write(core: &Core, context: &Context, quotas: Quotas) -> Result<(), Status> {
+pub(super) async fn write(api: &MemberApi, context: &Context, quotas: Quotas) -> Result<(), Status> {
     let command = Command::ClusterSetting(Setting::Quotas(quotas));
-    core.write(context, command).await?;
+    api.write(context, command).await?;
     // A member with a full disk leaves the write to the leader, and may not have applied it.
-    core.barrier(context).await?;
-    if core.handle.state().cluster().quotas.unwrap_or_default() != quotas {
+    api.barrier(context).await?;
+    if api.handle.state().cluster().quotas.unwrap_or_default() != quotas {
         return Err(Outcome::NotApplied.mark(Status::aborted(
             "kvorum: another request has changed the quotas at the same time; check `kvorum settings`, and try again",
         )));

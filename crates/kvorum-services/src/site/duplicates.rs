@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use kvorum_api::core::Core;
-use kvorum_api::core::site::{Question, duplicate_of};
-use kvorum_mvcc::site::{Call, Card};
+use kvorum_api::member::MemberApi;
+use kvorum_api::member::site::{Question, duplicate_of};
+use kvorum_mvcc::site::{Call, SiteInfo};
 use tonic::Status;
 
 use super::{answers_to, refusal};
@@ -17,23 +17,23 @@ const PATIENCE: Duration = Duration::from_millis(1200);
 ///
 /// A duplicate may go on copying, because the primary cannot know which of the two is the original. It can neither replace the
 /// stored URLs nor switch over.
-pub(crate) async fn screen(core: &Core, call: Call) -> Result<Call, Status> {
+pub(crate) async fn screen(api: &MemberApi, call: Call) -> Result<Call, Status> {
     let (Call::Enrol(caller) | Call::Rehearse(caller)) = &call else {
         return Ok(call);
     };
-    let Some(duplicate) = find(core, caller).await else {
+    let Some(duplicate) = find(api, caller).await else {
         return Ok(call);
     };
-    core.handle.report_duplicate_site(duplicate.clone());
+    api.handle.report_duplicate_site(duplicate.clone());
     match call {
         Call::Enrol(_) => Ok(Call::Describe),
         _ => Err(refusal(&format!("{duplicate}; stop the copy"))),
     }
 }
 
-async fn find(core: &Core, caller: &Card) -> Option<String> {
+async fn find(api: &MemberApi, caller: &SiteInfo) -> Option<String> {
     let id = caller.id;
-    let known = core
+    let known = api
         .handle
         .site_status()
         .others
@@ -50,7 +50,7 @@ async fn find(core: &Core, caller: &Card) -> Option<String> {
             patience: PATIENCE,
             is_enough: Box::new(move |card| card.id == id),
         };
-        let answers = answers_to(core, question).await;
+        let answers = answers_to(api, question).await;
         if let Some(live) = answers.iter().flatten().find(|card| card.id == id) {
             return duplicate_of(live, caller);
         }

@@ -817,13 +817,13 @@ pub(super) static TABLE: &[Setting] = &[
     switch!(
         "open-join",
         "Accept requests to join the cluster without a token (/register-follower); only for trusted networks",
-        serve.surfaces.open_join
+        serve.compat.open_join
     ),
     list!(
         "cors",
         "ORIGIN,...",
         "Origins of web pages that may call /v1, /v3, /kv, /raft/info and /status; `loopback` for all pages on localhost, * for all",
-        serve.surfaces.cors
+        serve.compat.cors
     ),
     list!(
         "host-whitelist",
@@ -835,22 +835,22 @@ pub(super) static TABLE: &[Setting] = &[
     number!(
         "service-key-max-len",
         "Maximum length of a key in POST /key, in bytes",
-        serve.surfaces.key_bytes_max
+        serve.compat.key_bytes_max
     ),
     number!(
         "service-val-max-len",
         "Maximum length of a value in POST /key, in bytes",
-        serve.surfaces.value_bytes_max
+        serve.compat.value_bytes_max
     ),
     number!(
         "service-max-map-size",
         "Refuse new keys in POST /key once the store holds this many keys",
-        serve.surfaces.keys_max
+        serve.compat.keys_max
     ),
     switch!(
         "errors-as-text",
         "Answer unknown paths and methods with plain text instead of JSON",
-        serve.surfaces.errors_as_text
+        serve.compat.errors_as_text
     ),
     switch!(
         "allow-plaintext",

@@ -76,12 +76,12 @@ pub fn plan(
     auth(&values, &mut plan)?;
     let serve = &mut plan.settings.serve;
     serve.etcd.force_new_cluster = values.is_set("force-new-cluster");
-    serve.surfaces.health_as_etcd = true;
-    serve.surfaces.errors_as_text = true;
+    serve.compat.health_as_etcd = true;
+    serve.compat.errors_as_text = true;
     // Nobody has chosen etcd's default, `*`, for the routes that etcd lacks.
     let origins = values.given("cors").map(|_| values.list("cors"));
     match origins.filter(|origins| !origins.is_empty()) {
-        Some(origins) => serve.surfaces.cors = origins,
+        Some(origins) => serve.compat.cors = origins,
         None => serve.etcd.allows_any_origin = true,
     }
     serve.etcd.hosts = values.list("host-whitelist");

@@ -336,8 +336,8 @@ fn without_flags_it_is_etcds_default_member() {
         (serve.etcd.learners_max, serve.etcd.strict_reconfiguration),
         (1, true)
     );
-    assert!(serve.etcd.pre_vote && !serve.etcd.rpc_durations && serve.surfaces.health_as_etcd);
-    assert!(serve.surfaces.errors_as_text);
+    assert!(serve.etcd.pre_vote && !serve.etcd.rpc_durations && serve.compat.health_as_etcd);
+    assert!(serve.compat.errors_as_text);
     let log = planned("").unwrap().settings.log;
     assert_eq!(
         (log.format, log.outputs),
@@ -493,8 +493,8 @@ fn values_mean_what_they_mean_in_etcd() {
     );
     assert_eq!(log.level, tracing::Level::ERROR);
     let unlisted = served("--host-whitelist=a,b --cors=");
-    assert!(unlisted.etcd.allows_any_origin && unlisted.surfaces.cors.is_empty());
-    assert_eq!(served("--cors=*").surfaces.cors, ["*"]);
+    assert!(unlisted.etcd.allows_any_origin && unlisted.compat.cors.is_empty());
+    assert_eq!(served("--cors=*").compat.cors, ["*"]);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Lives of clusters that look after themselves (`kvorum_node::start`), with whole replicas. An operator installs, resizes and
+//! Lives of clusters that look after themselves (`kvorum_replica::start`), with whole replicas. An operator installs, resizes and
 //! installs anew; pods crash, start late, cannot be reached, lose their volumes, get them late, or get old copies of them.
 //! `KVORUM_SIM_LIVES` sets the number of worlds.
 //!
@@ -13,8 +13,8 @@ mod volume;
 mod world;
 
 use kvorum_mvcc::FEATURE_LEVEL;
-use kvorum_node::Upgrade;
-use kvorum_node::discovery::Size;
+use kvorum_replica::Upgrade;
+use kvorum_replica::discovery::Size;
 use kvorum_testkit::Random;
 
 use self::pod::{NAMES, Settings};
@@ -339,7 +339,7 @@ impl Life {
                 .running
                 .as_ref()
                 .unwrap()
-                .replica
+                .assembly
                 .apply
                 .machine();
             let is_lost = |key: &&u64| {

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use kvorum_mvcc::{Applied, MemStore, SnapshotSink, StateMachine, Store};
-use kvorum_node::discovery::{Evidence, Holding, Owner, Standing, Wanted};
-use kvorum_node::history::History;
-use kvorum_node::recovery::Replica;
-use kvorum_node::start::{self, Files, OnDisk, Plan, Wish};
-use kvorum_node::{Effect, Input};
 use kvorum_raft::{Micros, Persist};
+use kvorum_replica::discovery::{DiskState, Evidence, Owner, PeerReport, Wanted};
+use kvorum_replica::history::History;
+use kvorum_replica::recovery::Assembly;
+use kvorum_replica::start::{self, Files, OnDisk, Plan, Wish};
+use kvorum_replica::{Effect, Input};
 use kvorum_wal::SimDisk;
 
 use crate::volume::{FOUNDER, Volume};
@@ -44,7 +44,7 @@ pub struct Notes {
 }
 
 pub struct Lobby {
-    pub holding: Holding,
+    pub holding: DiskState,
     pub incarnation: u128,
     /// The keys that were acknowledged when it entered.
     pub earlier: BTreeSet<u64>,
@@ -52,12 +52,12 @@ pub struct Lobby {
     pub history: History,
     pub permitted_until: Micros,
     /// The answers of the current survey, which ends at `decides_at`.
-    pub answers: Vec<Option<Standing>>,
+    pub answers: Vec<Option<PeerReport>>,
     pub decides_at: Micros,
 }
 
 pub struct Running {
-    pub replica: Replica<SimDisk, MemStore>,
+    pub assembly: Assembly<SimDisk, MemStore>,
     /// Writes that a crash would lose.
     persists: VecDeque<Persist>,
     pub serves: bool,
@@ -160,18 +160,18 @@ impl Pod {
             Some(volume.incarnation),
             "{name} runs with a damaged log"
         );
-        let options = kvorum_node::Options {
+        let options = kvorum_replica::Options {
             preferred_leaders: settings.preferred.clone(),
             last_resort_leaders: settings.last_resort.clone(),
             ..volume.options(name, boot)
         };
-        let mut replica = volume.open(options, now);
+        let mut assembly = volume.open(options, now);
         volume.install_record = None;
-        replica.node.run_as_level(settings.level);
-        replica.node.keep_size(settings.wanted());
+        assembly.replica.run_as_level(settings.level);
+        assembly.replica.keep_size(settings.wanted());
         self.lobby = None;
         self.running = Some(Box::new(Running {
-            replica,
+            assembly,
             persists: VecDeque::new(),
             serves: false,
             wanted: BTreeMap::new(),
@@ -181,8 +181,8 @@ impl Pod {
     }
 
     /// What it answers to the member `caller`.
-    pub fn standing(&self, caller: u64, now: Micros) -> Option<Standing> {
-        let (settings, mut standing) = (self.settings.as_ref()?, Standing::default());
+    pub fn standing(&self, caller: u64, now: Micros) -> Option<PeerReport> {
+        let (settings, mut standing) = (self.settings.as_ref()?, PeerReport::default());
         let wanted = settings.wanted();
         standing.token.clone_from(&settings.token);
         if let Some(lobby) = &self.lobby {
@@ -193,11 +193,11 @@ impl Pod {
             return Some(standing);
         }
         let (status, volume) = (
-            self.running.as_ref()?.replica.node.status(),
+            self.running.as_ref()?.assembly.replica.status(),
             self.volume.as_ref()?,
         );
         let uuid = if volume.is_named { volume.cluster } else { 0 };
-        Some(Standing::of(&status, &wanted, &settings.token, uuid, caller))
+        Some(PeerReport::of(&status, &wanted, &settings.token, uuid, caller))
     }
 }
 
@@ -205,17 +205,17 @@ impl Running {
     /// The input that follows from writing all that waits for the log.
     pub fn sync(&mut self) -> Option<Input> {
         (!self.persists.is_empty())
-            .then(|| Input::Persisted(self.replica.log.write(&mut self.persists).unwrap()))
+            .then(|| Input::Persisted(self.assembly.log.write(&mut self.persists).unwrap()))
     }
 
     /// Flushes the store, after which the log is purged and new members need snapshots.
     pub fn flush(&mut self) -> Input {
-        self.replica.apply.machine().store().flush().unwrap();
-        Input::Applied(self.replica.apply.progress())
+        self.assembly.apply.machine().store().flush().unwrap();
+        Input::Applied(self.assembly.apply.progress())
     }
 
     fn build_snapshots(&mut self, inputs: &mut VecDeque<Input>) {
-        let apply = &self.replica.apply;
+        let apply = &self.assembly.apply;
         for (peer, _) in self
             .wanted
             .extract_if(.., |_, index| *index <= apply.applied().index)
@@ -239,12 +239,12 @@ impl Running {
         let (mut inputs, mut effects) = (VecDeque::from([input]), Vec::new());
         let (mut outside, mut replies) = (Vec::new(), Vec::new());
         while let Some(input) = inputs.pop_front() {
-            self.replica.node.step(now, input, &mut effects);
+            self.assembly.replica.step(now, input, &mut effects);
             for effect in effects.drain(..) {
                 match effect {
                     Effect::Persist(persist) => self.persists.push_back(persist),
                     Effect::Apply(entries) => {
-                        let mut done = self.replica.apply.apply(entries).unwrap();
+                        let mut done = self.assembly.apply.apply(entries).unwrap();
                         replies.append(&mut done.replies);
                         inputs.push_back(Input::Applied(done.report));
                     }
@@ -255,7 +255,7 @@ impl Running {
                         bytes_max,
                     } => {
                         let entries = self
-                            .replica
+                            .assembly
                             .log
                             .reader()
                             .fetch(from, to, bytes_max)
@@ -264,8 +264,8 @@ impl Running {
                     }
                     Effect::Purge(base) => {
                         inputs.extend(self.sync());
-                        volume.store = self.replica.apply.machine().store().crash();
-                        self.replica.log.purge(&base).unwrap();
+                        volume.store = self.assembly.apply.machine().store().crash();
+                        self.assembly.log.purge(&base).unwrap();
                     }
                     Effect::BuildSnapshot { peer, at_least } => {
                         self.wanted.insert(peer, at_least);
@@ -275,7 +275,7 @@ impl Running {
                         machine.store().flush().unwrap();
                         volume.store = machine.store().crash();
                         volume.install_record = Some(meta.last);
-                        let report = self.replica.apply.install(machine);
+                        let report = self.assembly.apply.install(machine);
                         inputs.push_back(Input::Installed { meta, report });
                     }
                     Effect::DropStaged(staged) => {

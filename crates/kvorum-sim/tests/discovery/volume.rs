@@ -5,11 +5,11 @@ use std::path::Path;
 
 use kvorum_model::MemberRecord;
 use kvorum_mvcc::{MemStore, StateMachine};
-use kvorum_node::discovery::Content;
-use kvorum_node::history::History;
-use kvorum_node::recovery::{Replica, assemble, founding_write};
-use kvorum_node::{NodeStatus, Options};
 use kvorum_raft::{LogId, Micros};
+use kvorum_replica::discovery::Content;
+use kvorum_replica::history::History;
+use kvorum_replica::recovery::{Assembly, assemble, founding_write};
+use kvorum_replica::{Options, ReplicaStatus};
 use kvorum_wal::{SimDisk, Wal, Write};
 
 /// As in the program, every founding gives ordinal 0 the same ID.
@@ -97,7 +97,7 @@ impl Volume {
         }
     }
 
-    pub fn open(&self, options: Options, now: Micros) -> Replica<SimDisk, MemStore> {
+    pub fn open(&self, options: Options, now: Micros) -> Assembly<SimDisk, MemStore> {
         let (wal, recovered) =
             Wal::open(self.disk.clone(), Path::new("/log"), log_options(), b"log").unwrap();
         let machine = StateMachine::open(self.store.crash(), kvorum_mvcc::Options::default()).unwrap();
@@ -106,32 +106,32 @@ impl Volume {
     }
 
     pub fn content(&self) -> Content {
-        Content::of(&self.crashed(0).open(self.options("copy", 1), 0).node.status())
+        Content::of(&self.crashed(0).open(self.options("copy", 1), 0).replica.status())
     }
 
     pub fn may_be_only_copy(&self, cluster: &History) -> bool {
-        let replica = self.replayed(|status| status.commit);
-        let view = replica.apply.machine().reader().view();
-        Content::of(&replica.node.status()).may_be_only_copy(view.term_marks(), cluster)
+        let assembly = self.replayed(|status| status.commit);
+        let view = assembly.apply.machine().reader().view();
+        Content::of(&assembly.replica.status()).may_be_only_copy(view.term_marks(), cluster)
     }
 
-    fn replayed(&self, up_to: fn(&NodeStatus) -> u64) -> Replica<SimDisk, MemStore> {
-        let mut replica = self.crashed(0).open(self.options("copy", 1), 0);
-        let last = up_to(&replica.node.status());
-        while replica.apply.applied().index < last {
-            let entries = replica
+    fn replayed(&self, up_to: fn(&ReplicaStatus) -> u64) -> Assembly<SimDisk, MemStore> {
+        let mut assembly = self.crashed(0).open(self.options("copy", 1), 0);
+        let last = up_to(&assembly.replica.status());
+        while assembly.apply.applied().index < last {
+            let entries = assembly
                 .log
                 .reader()
-                .fetch(replica.apply.applied().index + 1, last, 1 << 20);
-            replica.apply.apply(entries.unwrap()).unwrap();
+                .fetch(assembly.apply.applied().index + 1, last, 1 << 20);
+            assembly.apply.apply(entries.unwrap()).unwrap();
         }
-        replica
+        assembly
     }
 
     /// Those of `keys` that a restore from this volume would have.
     pub fn restores(&self, keys: &BTreeSet<u64>) -> BTreeSet<u64> {
-        let replica = self.replayed(|status| status.last.index);
-        let view = replica.apply.machine().reader().view();
+        let assembly = self.replayed(|status| status.last.index);
+        let view = assembly.apply.machine().reader().view();
         keys.iter()
             .copied()
             .filter(|key| view.get(key.to_string().as_bytes()).unwrap().is_some())

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_model::{Command, LogEntry, MemberRecord, Origin, PutRequest};
 use kvorum_mvcc::{MemStore, StateMachine};
-use kvorum_node::discovery::{self, Holding, Obstacle, Standing, is_formed, lost_majority};
-use kvorum_node::history::History;
-use kvorum_node::start::Obstacle::Discovery;
-use kvorum_node::start::{self, Backup, Question, Step};
-use kvorum_node::{AdminReply, AdminRequest, Effect, Input, NodeStatus, PeerMessage, Proposal};
 use kvorum_raft::{LogId, Message, Micros};
+use kvorum_replica::discovery::{self, DiskState, Obstacle, PeerReport, is_formed, lost_majority};
+use kvorum_replica::history::History;
+use kvorum_replica::start::Obstacle::Discovery;
+use kvorum_replica::start::{self, Backup, Question, Step};
+use kvorum_replica::{AdminReply, AdminRequest, Effect, Input, PeerMessage, Proposal, ReplicaStatus};
 use kvorum_testkit::Random;
 
 use crate::pod::{NAMES, Pod, Settings};
@@ -116,12 +116,12 @@ impl World {
         self.counter
     }
 
-    pub fn status(&self, at: usize) -> Option<NodeStatus> {
-        Some(self.pods[at].running.as_ref()?.replica.node.status())
+    pub fn status(&self, at: usize) -> Option<ReplicaStatus> {
+        Some(self.pods[at].running.as_ref()?.assembly.replica.status())
     }
 
     /// The ordinal and status of the leader with the highest term, once it has applied its log.
-    pub fn leader(&self) -> Option<(usize, NodeStatus)> {
+    pub fn leader(&self) -> Option<(usize, ReplicaStatus)> {
         let running = (0..NAMES.len()).filter_map(|at| Some((at, self.status(at)?)));
         let leaders = running.filter(|(_, status)| status.leader == status.id && status.connected);
         let leader = leaders.max_by_key(|(_, status)| status.term);
@@ -277,7 +277,7 @@ impl World {
             if self.bug == Some(Bug::NoteById) && pod.notes.removed_id == Some(volume.id) {
                 evidence.removed = Some(volume.incarnation);
             }
-            if matches!(evidence.holding(), Holding::Obsolete(_))
+            if matches!(evidence.holding(), DiskState::Obsolete(_))
                 && !self.removed.contains(&volume.incarnation)
                 && !evidence.is_damaged
             {
@@ -309,7 +309,7 @@ impl World {
         }
     }
 
-    fn answer(&self, at: usize, other: usize) -> Option<Standing> {
+    fn answer(&self, at: usize, other: usize) -> Option<PeerReport> {
         let caller = self.pods[at].volume.as_ref().map_or(0, |volume| volume.id);
         let is_heard = at == other || self.is_reachable(at) && self.is_reachable(other);
         self.pods[other].standing(caller, self.now).filter(|_| is_heard)
@@ -352,8 +352,8 @@ impl World {
                 self.start(at, Some((FOUNDER, incarnation, incarnation)))
             }
             (Step::Take(start::Origin::Own), _) => self.start(at, None),
-            (Step::Retire, Holding::Data(uuid)) => {
-                lobby.holding = Holding::Obsolete(uuid);
+            (Step::Retire, DiskState::Data(uuid)) => {
+                lobby.holding = DiskState::Obsolete(uuid);
                 self.note_removal(at);
             }
             (Step::Wait(Discovery(Obstacle::OtherCluster(_))), _) => {
@@ -376,7 +376,7 @@ impl World {
     }
 
     /// Makes the decision of the binary, and answers its questions.
-    fn choose(&self, at: usize, answers: &[Option<Standing>]) -> Step {
+    fn choose(&self, at: usize, answers: &[Option<PeerReport>]) -> Step {
         let mut evidence = self.pods[at].own_evidence(at);
         loop {
             match start::choose(&evidence) {
@@ -430,7 +430,7 @@ impl World {
             }
             if let Some(old) = self.pods[at].volume.replace(volume) {
                 self.rejoined += 1;
-                if lobby.holding != Holding::Obsolete(cluster) {
+                if lobby.holding != DiskState::Obsolete(cluster) {
                     self.failure = Some(format!("{} writes over data that is not obsolete", NAMES[at]));
                 }
                 self.discard(old, &lobby.history);
@@ -501,7 +501,7 @@ impl World {
         else {
             return;
         };
-        let (cluster, before) = (volume.cluster, running.replica.apply.machine().revision());
+        let (cluster, before) = (volume.cluster, running.assembly.apply.machine().revision());
         let (effects, replies) = running.step(volume, now, input);
         let puts = replies
             .iter()
@@ -541,7 +541,7 @@ impl World {
                             .running
                             .as_ref()
                             .unwrap()
-                            .replica
+                            .assembly
                             .apply
                             .machine()
                             .reader();

@@ -2,8 +2,8 @@
 
 use kvorum_model::{Command, LogEntry, MemberRecord, Origin, Setting};
 use kvorum_mvcc::{ApplyEntry, FEATURE_LEVEL, MemStore, Options, Payload, SnapshotSink, StateMachine};
-use kvorum_node::history::{Difference, History, Provenance, Rivals, Witness};
 use kvorum_raft::{Configuration, MemberChange, MemberId};
+use kvorum_replica::history::{Difference, History, Provenance, Rivals, Witness};
 use kvorum_testkit::Random;
 
 /// The committed entries of one side.

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use clap::Args;
-use kvorum_api::core::site::UNKNOWN_BRANCH;
+use kvorum_api::member::site::UNKNOWN_BRANCH;
 use kvorum_cli::escape;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::new_file::NewFile;

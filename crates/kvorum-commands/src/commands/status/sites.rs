@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use kvorum_api::core::site::site_name;
+use kvorum_api::member::site::site_name;
 use kvorum_client::Client;
 use kvorum_client::proto::v1::{SiteRole, SiteStatus};
 

@@ -50,7 +50,7 @@ impl PublicOrigin {
 
 /// Who may act as the user in the certificate of `kvorum ui`. The certificate opens the connections in any case.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Lending {
+pub enum CertificatePolicy {
     /// Everybody logs in with a password. That replaces the [secret](super::Ui::with_secret), while the cluster requires it.
     #[default]
     Never,
@@ -71,7 +71,7 @@ pub(super) enum Admitted {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Callers {
     pub(super) origins: Vec<PublicOrigin>,
-    pub(super) lending: Lending,
+    pub(super) certificate_policy: CertificatePolicy,
     pub(super) secret: Option<UrlSecret>,
 }
 
@@ -79,10 +79,10 @@ impl Callers {
     /// Rejects requests from other websites, and those that certainly need the secret and lack it.
     pub(super) fn check(&self, headers: &HeaderMap) -> Result<Admitted, &'static str> {
         self.check_origin(headers)?;
-        match self.lending {
+        match self.certificate_policy {
             _ if self.secret.is_none() || self.has_secret(headers) => Ok(Admitted::Always),
-            Lending::Never => Ok(Admitted::WhileLoginIsRequired),
-            Lending::ToLoopback | Lending::ToAll => Err(NO_SECRET),
+            CertificatePolicy::Never => Ok(Admitted::WhileLoginIsRequired),
+            CertificatePolicy::ToLoopback | CertificatePolicy::ToAll => Err(NO_SECRET),
         }
     }
 
@@ -116,11 +116,11 @@ impl Callers {
 
     /// Whether a request that has passed [`Self::check`] may act as the certificate's user.
     pub(super) fn may_borrow(&self, headers: &HeaderMap) -> bool {
-        match self.lending {
+        match self.certificate_policy {
             _ if is_from_other_site(headers) => false,
-            Lending::Never => false,
-            Lending::ToLoopback => self.has_secret(headers),
-            Lending::ToAll => true,
+            CertificatePolicy::Never => false,
+            CertificatePolicy::ToLoopback => self.has_secret(headers),
+            CertificatePolicy::ToAll => true,
         }
     }
 }
@@ -206,10 +206,15 @@ mod tests {
             headers.insert(HOST, "127.0.0.1:3000".parse().unwrap());
             headers.insert("kvorum-secret", sent.parse().unwrap());
             headers.insert("sec-fetch-site", site.parse().unwrap());
-            [Lending::Never, Lending::ToLoopback, Lending::ToAll].map(|lending| {
+            [
+                CertificatePolicy::Never,
+                CertificatePolicy::ToLoopback,
+                CertificatePolicy::ToAll,
+            ]
+            .map(|certificate_policy| {
                 let callers = Callers {
                     origins: Vec::new(),
-                    lending,
+                    certificate_policy,
                     secret: secret.cloned(),
                 };
                 callers.may_borrow(&headers)

@@ -1,11 +1,11 @@
-//! Sites as pairs of state machines. `kvorum-follow` simulates the switches.
+//! Sites as pairs of state machines. `kvorum-standby` simulates the switches.
 
 use kvorum_model::{Error, Setting};
 use kvorum_store::{Batch, View};
 
 use super::*;
 use crate::follow::{Following, Phase, Provenance, SiteStep, Step};
-use crate::site::{Card, Feed, Order, Page, Progress, Reign, Role, Seal};
+use crate::site::{Feed, Order, Page, Progress, Reign, Role, Seal, SiteInfo};
 use crate::{ApplyOutcome, FEATURE_LEVEL, Founding, LeaseChange, SITES, Store};
 
 type Machine = StateMachine<MemStore>;
@@ -79,9 +79,9 @@ pub(super) fn snapshot_for(source: &Machine, feature_level: u32) -> Vec<u8> {
 }
 
 pub(super) fn installation() -> SiteStep {
-    let card = Card {
+    let card = SiteInfo {
         id: 1,
-        ..Card::default()
+        ..SiteInfo::default()
     };
     SiteStep::Install(Provenance { card, unix_ms: 1000 })
 }
@@ -307,10 +307,10 @@ fn fenced_site_lists_more_for_a_second_successor_that_has_copied_less() {
         order(&mut source, Order::Announce { card, unix_ms: 3000 });
         assert_eq!(state(&source).site.unwrap().role, Role::Fenced { branch });
     }
-    let restored = Card {
+    let restored = SiteInfo {
         id: 9,
         urls: vec!["http://b:2379".to_owned()],
-        ..Card::default()
+        ..SiteInfo::default()
     };
     order(&mut source, Order::Note(restored));
     let site = state(&source).site.unwrap();

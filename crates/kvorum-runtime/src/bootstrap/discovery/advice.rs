@@ -2,9 +2,9 @@
 //!
 //! No advice deletes data. A new cluster may lack writes, so it is advised only if the answers show that the old one cannot go on.
 
-use kvorum_node::NodeStatus;
-use kvorum_node::discovery::{self, Holding, Obstacle, Standing, Wanted};
 use kvorum_options::formation::Roster;
+use kvorum_replica::ReplicaStatus;
+use kvorum_replica::discovery::{self, DiskState, Obstacle, PeerReport, Wanted};
 
 use super::Discovery;
 use crate::bootstrap::waiting::volume::Volume;
@@ -17,7 +17,7 @@ const SET_ASIDE: &str =
 
 pub(in crate::bootstrap) fn advice(
     obstacle: &Obstacle,
-    answers: &[Option<Standing>],
+    answers: &[Option<PeerReport>],
     discovery: &Discovery,
     volume: &Volume,
 ) -> String {
@@ -113,7 +113,7 @@ pub(in crate::bootstrap) fn advice(
             name(ordinal),
             candidates(roster, answers)
         ),
-        Obstacle::AllLost if answers.iter().flatten().any(Standing::is_candidate) => format!(
+        Obstacle::AllLost if answers.iter().flatten().any(PeerReport::is_candidate) => format!(
             "a cluster existed, and its members are empty; of former members, {}; mount the data directories again, or {RESTORE}",
             candidates(roster, answers)
         ),
@@ -139,7 +139,7 @@ pub(in crate::bootstrap) fn advice(
 }
 
 /// Why a started member does not serve clients yet, if so.
-pub(in crate::bootstrap) fn not_formed(own: &str, wanted: &Wanted, status: &NodeStatus) -> Option<String> {
+pub(in crate::bootstrap) fn not_formed(own: &str, wanted: &Wanted, status: &ReplicaStatus) -> Option<String> {
     if discovery::is_formed(wanted, status) {
         return None;
     }
@@ -159,7 +159,7 @@ pub(in crate::bootstrap) fn not_formed(own: &str, wanted: &Wanted, status: &Node
 }
 
 /// The advice if so many voters answer without data that no majority is left.
-pub(super) fn lost_majority(roster: &Roster, answers: &[Option<Standing>]) -> Option<String> {
+pub(super) fn lost_majority(roster: &Roster, answers: &[Option<PeerReport>]) -> Option<String> {
     let lost = discovery::lost_majority(&answers[roster.own].as_ref()?.token, answers)?;
     let lost: Vec<&str> = lost
         .iter()
@@ -172,14 +172,14 @@ pub(super) fn lost_majority(roster: &Roster, answers: &[Option<Standing>]) -> Op
     ))
 }
 
-fn without_leader(roster: &Roster, answers: &[Option<Standing>]) -> String {
-    let has_data = |peer: &Standing| peer.is_candidate() && matches!(peer.holding, Holding::Data(_));
+fn without_leader(roster: &Roster, answers: &[Option<PeerReport>]) -> String {
+    let has_data = |peer: &PeerReport| peer.is_candidate() && matches!(peer.holding, DiskState::Data(_));
     let candidates = candidates(roster, answers);
     // A founder has a directory for a moment before it has any state.
     let may_be_founding = answers
         .iter()
         .flatten()
-        .any(|peer| matches!(peer.holding, Holding::Data(_)));
+        .any(|peer| matches!(peer.holding, DiskState::Data(_)));
     match answers
         .iter()
         .all(|answer| answer.as_ref().is_some_and(|peer| !has_data(peer)))
@@ -195,9 +195,9 @@ fn without_leader(roster: &Roster, answers: &[Option<Standing>]) -> String {
 }
 
 /// Names each member whose data could begin a new cluster, the newest first, and those of which that is unknown.
-fn candidates(roster: &Roster, answers: &[Option<Standing>]) -> String {
+fn candidates(roster: &Roster, answers: &[Option<PeerReport>]) -> String {
     let token = answers[roster.own].as_ref().map(|own| &own.token);
-    let mut found: Vec<(&str, &Standing)> = roster
+    let mut found: Vec<(&str, &PeerReport)> = roster
         .members
         .iter()
         .zip(answers)
@@ -227,7 +227,7 @@ fn candidates(roster: &Roster, answers: &[Option<Standing>]) -> String {
     }
 }
 
-fn describe(name: &str, standing: &Standing) -> String {
+fn describe(name: &str, standing: &PeerReport) -> String {
     match standing.content {
         Some(content) => format!(
             "{name} (revision {}, log up to entry {} of term {})",
@@ -237,6 +237,6 @@ fn describe(name: &str, standing: &Standing) -> String {
     }
 }
 
-fn silent(answers: &[Option<Standing>]) -> impl Iterator<Item = usize> {
+fn silent(answers: &[Option<PeerReport>]) -> impl Iterator<Item = usize> {
     (0..answers.len()).filter(|ordinal| answers[*ordinal].is_none())
 }

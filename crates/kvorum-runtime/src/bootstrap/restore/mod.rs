@@ -46,7 +46,7 @@ use self::target::Filled;
 pub use self::tools::{SavedDirectory, SnapshotFormat, SnapshotStatus, inspect, save_directory, save_store};
 use super::site_advice;
 use crate::directory;
-use crate::member::node_options::initial_records;
+use crate::member::replica_options::initial_records;
 
 /// The largest bump of the revision. It leaves room for any number of writes and further restores.
 const BUMP_MAX: u64 = 1 << 60;

@@ -7,10 +7,10 @@ use kvorum_backup::{Archive, BaseReader, Catalog, ChangesReader, Plan, Point, St
 use kvorum_model::{Command, LogEntry, Revision};
 use kvorum_mvcc::follow::preview;
 use kvorum_mvcc::{LsmStore, MemoryLimit, ReadView, SnapshotSink, StateMachine, StoreError};
-use kvorum_node::ApplyDriver;
 use kvorum_options::MemberOptions;
 use kvorum_options::backup::BackupMoment;
 use kvorum_raft::{Entry, EntryKind};
+use kvorum_replica::ApplyDriver;
 
 use super::cutoff::Cutoff;
 use super::saved::read_frames;

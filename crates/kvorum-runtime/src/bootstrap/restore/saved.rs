@@ -54,13 +54,13 @@ impl<'a> Saved<'a> {
             }
         };
         let (mut start, mut input) = peek(input)?;
-        if let Some(file) = file.filter(|_| kvorum_etcd::is_database(&start)) {
+        if let Some(file) = file.filter(|_| kvorum_etcd_files::is_database(&start)) {
             return Ok(Saved::Etcd(file));
         }
         if start.starts_with(GZIP) {
             (start, input) = peek(Box::new(MultiGzDecoder::new(input)))?;
         }
-        if kvorum_etcd::is_database(&start) {
+        if kvorum_etcd_files::is_database(&start) {
             return copy(&mut input, scratch).map(Saved::Etcd);
         }
         if frame_bytes(&start).is_ok() {

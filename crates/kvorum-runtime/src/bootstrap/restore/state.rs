@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use kvorum_backup::Point;
-use kvorum_etcd::{Converted, Database, Replay};
+use kvorum_etcd_files::{Converted, Database, Replay};
 use kvorum_model::{MemberRecord, Revision, limits};
 use kvorum_mvcc::follow::Following;
 use kvorum_mvcc::lsm::{self, InstallRecord, Installer};
@@ -49,18 +49,18 @@ pub(super) fn is_of_etcd(dir: &Path) -> bool {
 }
 
 /// Converts an error in a snapshot of etcd.
-pub(super) fn invalid(error: kvorum_etcd::Error) -> Error {
+pub(super) fn invalid(error: kvorum_etcd_files::Error) -> Error {
     match error {
-        kvorum_etcd::Error::Io(error) => error.into(),
-        kvorum_etcd::Error::Store(error) => error.into(),
-        kvorum_etcd::Error::Damaged(why) => {
+        kvorum_etcd_files::Error::Io(error) => error.into(),
+        kvorum_etcd_files::Error::Store(error) => error.into(),
+        kvorum_etcd_files::Error::Damaged(why) => {
             ErrorKind::Damaged.because(format!("invalid snapshot: {why}; save it again"))
         }
         other => ErrorKind::Invalid.because(format!("cannot use the snapshot: {other}")),
     }
 }
 
-/// Reports the progress of `kvorum-etcd` as the step `name`.
+/// Reports the progress of `kvorum-etcd-files` as the step `name`.
 pub(super) fn step<'a>(name: &'static str, progress: Progress<'a>) -> impl FnMut(u64, u64) -> bool + 'a {
     move |done, total| {
         progress(name, done, total);
@@ -112,13 +112,13 @@ impl State {
     ) -> Result<State, Error> {
         if is_of_etcd(from) {
             let wal = from.join("member/wal");
-            if !kvorum_etcd::has_log(&wal) {
+            if !kvorum_etcd_files::has_log(&wal) {
                 return Err(ErrorKind::Invalid.in_directory(
                     from,
                     "it has no log; if etcd had --wal-dir, symlink that to member/wal",
                 ));
             }
-            let etcd = kvorum_etcd::Directory::open(&from.join("member/snap"), &wal);
+            let etcd = kvorum_etcd_files::Directory::open(&from.join("member/snap"), &wal);
             let state = etcd
                 .and_then(|etcd| State::of_etcd(options, &etcd, store, &mut step("converting", progress)));
             return state.map_err(|error| {
@@ -164,14 +164,14 @@ impl State {
     /// The state after the whole log of a stopped member of etcd.
     pub(crate) fn of_etcd(
         options: &MemberOptions,
-        etcd: &kvorum_etcd::Directory,
+        etcd: &kvorum_etcd_files::Directory,
         store: LsmStore,
-        progress: kvorum_etcd::Progress<'_>,
-    ) -> Result<State, kvorum_etcd::Error> {
+        progress: kvorum_etcd_files::Progress<'_>,
+    ) -> Result<State, kvorum_etcd_files::Error> {
         if etcd.committed() == 0 && etcd.members().is_empty() {
             let why =
                 "this member has never received its cluster's data; use the directory of another member";
-            return Err(kvorum_etcd::Error::Unsupported(why.to_owned()));
+            return Err(kvorum_etcd_files::Error::Unsupported(why.to_owned()));
         }
         let replay = Replay::new(
             options.raft.election_timeout.as_millis() as u64,

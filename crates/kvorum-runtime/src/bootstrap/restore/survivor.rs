@@ -9,9 +9,9 @@ use std::path::{Path, PathBuf};
 
 use kvorum_model::{Revision, SkipEntry};
 use kvorum_mvcc::{LsmStore, StateMachine, lsm};
-use kvorum_node::discovery::Content;
-use kvorum_node::recovery::{assemble, stored_base};
 use kvorum_options::MemberOptions;
+use kvorum_replica::discovery::Content;
+use kvorum_replica::recovery::{assemble, stored_base};
 use kvorum_wal::disk::{LockError, RealDisk, RealLock, inherit_owner};
 use kvorum_wal::{Base, Recovered, SalvageError, Wal, WalError, salvage};
 
@@ -24,7 +24,7 @@ use crate::directory::log_disk::LogDisk;
 use crate::directory::member_folder::refuse_two_roots;
 use crate::directory::places::Places;
 use crate::directory::recovery::apply_log;
-use crate::member::node_options::node_options;
+use crate::member::replica_options::replica_options;
 
 const NO_STORE: &str = "its `store` is empty; if the store is elsewhere, symlink it into this directory";
 const NO_STATE: &str =
@@ -96,17 +96,17 @@ impl Survivor {
         })?;
         let (last, mark) = (recovered.last_index, recovered.commit_mark);
         let options =
-            node_options(&MemberOptions::default(), &identity, 0).map_err(|error| damaged(&error))?;
+            replica_options(&MemberOptions::default(), &identity, 0).map_err(|error| damaged(&error))?;
         let installed = install.map(|record| (record.index, record.term));
-        let replica = assemble(options, wal, recovered, machine, installed, clock::now());
-        let mut replica = replica.map_err(|error| damaged(&format!("{error}; {STORE_ONLY}")))?;
-        if !Content::of(&replica.node.status()).has_state {
+        let assembly = assemble(options, wal, recovered, machine, installed, clock::now());
+        let mut assembly = assembly.map_err(|error| damaged(&format!("{error}; {STORE_ONLY}")))?;
+        if !Content::of(&assembly.replica.status()).has_state {
             return Err(invalid(NO_STATE));
         }
-        let known = mark.max(replica.apply.applied().index);
-        apply_log(&mut replica, last).map_err(|why| damaged(&why))?;
+        let known = mark.max(assembly.apply.applied().index);
+        apply_log(&mut assembly, last).map_err(|why| damaged(&why))?;
         Ok(Survivor {
-            machine: replica.apply.into_machine(),
+            machine: assembly.apply.into_machine(),
             in_doubt: last.saturating_sub(known),
             _lock: None,
         })

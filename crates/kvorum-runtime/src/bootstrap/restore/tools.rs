@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 use std::path::Path;
 
-use kvorum_etcd::{Database, Export};
+use kvorum_etcd_files::{Database, Export};
 use kvorum_model::Revision;
 use kvorum_mvcc::{LsmStore, SnapshotCheck, StateMachine};
 use kvorum_options::MemberOptions;
@@ -33,7 +33,7 @@ pub struct SnapshotStatus {
     /// What both formats have.
     pub summary: SnapshotSummary,
     /// What `etcdutl` shows, if the snapshot has etcd's format.
-    pub etcd: Option<kvorum_etcd::Status>,
+    pub etcd: Option<kvorum_etcd_files::Status>,
 }
 
 /// The result of [`save_directory`] and [`save_store`].
@@ -161,7 +161,7 @@ pub(super) fn save(
         bytes: 0,
         progress,
     };
-    let mut write = || -> Result<u64, kvorum_etcd::Error> {
+    let mut write = || -> Result<u64, kvorum_etcd_files::Error> {
         if format == SnapshotFormat::Etcd {
             let export = Export::plan(
                 Box::new(machine.reader().view()),

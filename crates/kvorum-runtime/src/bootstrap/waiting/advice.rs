@@ -1,8 +1,8 @@
 //! What a member that cannot start tells its operator: why, and what to do. No advice deletes data.
 
 use kvorum_model::shell::word;
-use kvorum_node::start::{Answer, Evidence, Obstacle, Peer, Refusal};
 use kvorum_options::{Key, MemberOptions, Spelling};
+use kvorum_replica::start::{Answer, Evidence, Obstacle, Peer, Refusal};
 
 use super::volume::Volume;
 use crate::bootstrap::discovery::{self, Discovery};

@@ -4,13 +4,13 @@ use std::time::{Duration, Instant};
 
 use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_model::MemberRecord;
-use kvorum_node::discovery::{Holding, Standing};
-use kvorum_node::history::History;
-use kvorum_node::peers::{Hello, Verdict};
-use kvorum_node::start::{self, Answer, Caller, Invitation, Peer};
 use kvorum_options::MemberOptions;
 use kvorum_proto::REASON;
 use kvorum_proto::kvorum::v1::SurveyRequest;
+use kvorum_replica::discovery::{DiskState, PeerReport};
+use kvorum_replica::history::History;
+use kvorum_replica::peers::{Hello, Verdict};
+use kvorum_replica::start::{self, Answer, Caller, Invitation, Peer};
 use tonic::Status;
 
 use crate::bootstrap::discovery::{history_at, standing_of};
@@ -198,10 +198,10 @@ impl Inquiry {
     }
 }
 
-fn of_starting_peer(standing: &Standing) -> Answer {
+fn of_starting_peer(standing: &PeerReport) -> Answer {
     match standing.holding {
-        Holding::Nothing | Holding::Memory if standing.has_set_aside => Answer::SetAside,
-        Holding::Nothing | Holding::Memory => Answer::Empty,
+        DiskState::Nothing | DiskState::Memory if standing.has_set_aside => Answer::SetAside,
+        DiskState::Nothing | DiskState::Memory => Answer::Empty,
         _ => Answer::HasData,
     }
 }

@@ -2,9 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use kvorum_node::start::{Answer, Backup, Caller, Calling, OnDisk, Peer, Question, Wish};
 use kvorum_options::MemberOptions;
 use kvorum_proto::kvorum::v1::SurveyRequest;
+use kvorum_replica::start::{Answer, Backup, Caller, InboundPeer, OnDisk, Peer, Question, Wish};
 
 use super::inquiry::Inquiry;
 use super::owner_request::OwnerRequest;
@@ -41,7 +41,7 @@ impl Waiting<'_, '_> {
             (Question::Backup, _) => self.evidence.backup = self.look_at_backup(options)?,
             (Question::Source, _) => self.evidence.source = Some(standby::ask_source(options, self.context)?),
             (Question::Callers, _) => {
-                self.evidence.calling = self.listen(options)?;
+                self.evidence.inbound_peer = self.listen(options)?;
                 self.evidence.peers = None;
             }
         }
@@ -49,7 +49,7 @@ impl Waiting<'_, '_> {
     }
 
     /// Listens on the peer port until a member of a running cluster connects, or the time is over.
-    fn listen(&mut self, options: &MemberOptions) -> Result<Calling, StartError> {
+    fn listen(&mut self, options: &MemberOptions) -> Result<InboundPeer, StartError> {
         let context = &mut *self.context;
         if self.evidence.wish == Wish::Standby && !context.lobby.is_open() {
             // The copy comes next, and may take long.
@@ -67,11 +67,11 @@ impl Waiting<'_, '_> {
         );
         let called = async { tokio::time::timeout(timeout, context.peer_port.caller()).await };
         Ok(match context.unless_stopped(called)? {
-            Ok(Some(hello)) => Calling::Member(Caller {
+            Ok(Some(hello)) => InboundPeer::Member(Caller {
                 name: hello.name,
                 addresses: hello.peer_addresses,
             }),
-            _ => Calling::Nobody,
+            _ => InboundPeer::Nobody,
         })
     }
 
@@ -86,9 +86,9 @@ impl Waiting<'_, '_> {
             Some(identity) => Some(identity.clone()),
             None => Some(initial::identity(options, self.incarnation)),
         };
-        let caller = match &self.evidence.calling {
-            Calling::Member(caller) | Calling::Refusing(caller, _) => Some(caller),
-            Calling::Unknown | Calling::Nobody => None,
+        let caller = match &self.evidence.inbound_peer {
+            InboundPeer::Member(caller) | InboundPeer::Refusing(caller, _) => Some(caller),
+            InboundPeer::Unknown | InboundPeer::Nobody => None,
         };
         let inquiry = Inquiry::new(options, &self.context.calls, identity.as_ref(), caller);
         let inquiry = self.inquiry.insert(inquiry);

@@ -4,10 +4,10 @@ use std::cell::OnceCell;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use kvorum_node::discovery::{Content, Evidence, Holding, Owner};
-use kvorum_node::history::History;
-use kvorum_node::start::{Files, Invitation, OnDisk, Wish};
 use kvorum_options::MemberOptions;
+use kvorum_replica::discovery::{Content, DiskState, Evidence, Owner};
+use kvorum_replica::history::History;
+use kvorum_replica::start::{Files, Invitation, OnDisk, Wish};
 
 use super::founded_file;
 use crate::bootstrap::{evidence, initial};
@@ -67,7 +67,7 @@ impl Volume {
 
     /// The notes of version 0.3 do not say which data they are about.
     fn convert_old_notes(&mut self) -> Result<(), StartError> {
-        let has_data = matches!(self.holding()?, Holding::Data(_));
+        let has_data = matches!(self.holding()?, DiskState::Data(_));
         let Some(identity) = self.identity.clone().filter(|_| has_data) else {
             return Ok(());
         };
@@ -220,7 +220,7 @@ impl Volume {
         })
     }
 
-    pub(super) fn holding(&self) -> Result<Holding, StartError> {
+    pub(super) fn holding(&self) -> Result<DiskState, StartError> {
         Ok(self.evidence()?.holding())
     }
 
@@ -480,6 +480,6 @@ mod tests {
         assert!(error.contains(REMOVED.0), "{error}");
 
         std::fs::remove_dir(&note).unwrap();
-        assert!(matches!(volume.holding(), Ok(Holding::Data(_))));
+        assert!(matches!(volume.holding(), Ok(DiskState::Data(_))));
     }
 }

@@ -7,10 +7,10 @@ use std::time::Instant;
 
 use kvorum_api::replica::watching::WatchDriver;
 use kvorum_mvcc::{LsmStore, Reader};
-use kvorum_node::space::{QuotaMeter, Scale, SpaceKeeper};
-use kvorum_node::{ApplyDriver, Input, LogDriver, LogReader, Node, Unmeasured};
 use kvorum_options::MemberOptions;
 use kvorum_options::backup::BackupOptions;
+use kvorum_replica::space::{QuotaMeter, Scale, SpaceKeeper};
+use kvorum_replica::{ApplyDriver, Input, LogDriver, LogReader, Replica, Unmeasured};
 use kvorum_wal::WalReader;
 
 use super::{Network, Wiring};
@@ -201,7 +201,7 @@ pub(super) fn timer(wiring: &Wiring) -> Result<Timer, StartError> {
 }
 
 pub(super) fn replica(
-    node: Node,
+    replica: Replica,
     timer: Timer,
     outlets: Outlets,
     withdrawal: Withdrawal,
@@ -213,7 +213,7 @@ pub(super) fn replica(
     let ended = task("replica", &wiring.ending, &wiring.runtime, {
         let stop = stop.clone();
         async move {
-            let end = replica::run(node, timer, &mailbox, outlets, &stop).await;
+            let end = replica::run(replica, timer, &mailbox, outlets, &stop).await;
             if matches!(end, End::Fatal(_))
                 && let Some(lost) = loss.look()
             {

@@ -1,9 +1,9 @@
-//! Conversion of a [`Standing`] to and from the answer to a survey.
+//! Conversion of a [`PeerReport`] to and from the answer to a survey.
 
 use kvorum_mvcc::floor;
-use kvorum_node::discovery::{Content, Holding, Standing};
 use kvorum_proto::kvorum::v1::{self as wire, SurveyResponse};
 use kvorum_raft::LogId;
+use kvorum_replica::discovery::{Content, DiskState, PeerReport};
 use tonic::Status;
 
 /// A number of 16 bytes; 0 for any other length.
@@ -11,12 +11,12 @@ pub(crate) fn number(bytes: &[u8]) -> u128 {
     bytes.try_into().map_or(0, u128::from_be_bytes)
 }
 
-pub(crate) fn encode(name: String, standing: Standing) -> SurveyResponse {
+pub(crate) fn encode(name: String, standing: PeerReport) -> SurveyResponse {
     let (holding, uuid) = match standing.holding {
-        Holding::Nothing => (wire::Holding::Nothing, 0),
-        Holding::Memory => (wire::Holding::Memory, 0),
-        Holding::Obsolete(uuid) => (wire::Holding::Obsolete, uuid),
-        Holding::Data(uuid) => (wire::Holding::Data, uuid),
+        DiskState::Nothing => (wire::Holding::Nothing, 0),
+        DiskState::Memory => (wire::Holding::Memory, 0),
+        DiskState::Obsolete(uuid) => (wire::Holding::Obsolete, uuid),
+        DiskState::Data(uuid) => (wire::Holding::Data, uuid),
         _ => (wire::Holding::Foreign, 0),
     };
     let ordinal = |voter: &Option<usize>| voter.map_or(-1, |ordinal| ordinal as i64);
@@ -47,19 +47,19 @@ pub(crate) fn encode(name: String, standing: Standing) -> SurveyResponse {
 
 /// # Errors
 /// The answer lacks a field that every binary from the [`floor`] on sends.
-pub(crate) fn decode(answer: SurveyResponse) -> Result<Standing, Status> {
+pub(crate) fn decode(answer: SurveyResponse) -> Result<PeerReport, Status> {
     if answer.replaces.is_empty() {
         return Err(Status::failed_precondition(floor::refusal(&answer.name)));
     }
 
-    let (mut standing, uuid) = (Standing::default(), number(&answer.cluster_uuid));
+    let (mut standing, uuid) = (PeerReport::default(), number(&answer.cluster_uuid));
     standing.holding = match wire::Holding::try_from(answer.holding) {
-        Ok(wire::Holding::Nothing) => Holding::Nothing,
-        Ok(wire::Holding::Memory) => Holding::Memory,
-        Ok(wire::Holding::Obsolete) => Holding::Obsolete(uuid),
-        Ok(wire::Holding::Data) => Holding::Data(uuid),
+        Ok(wire::Holding::Nothing) => DiskState::Nothing,
+        Ok(wire::Holding::Memory) => DiskState::Memory,
+        Ok(wire::Holding::Obsolete) => DiskState::Obsolete(uuid),
+        Ok(wire::Holding::Data) => DiskState::Data(uuid),
         // What a newer version holds must not count as nothing.
-        Ok(wire::Holding::Foreign) | Err(_) => Holding::Foreign,
+        Ok(wire::Holding::Foreign) | Err(_) => DiskState::Foreign,
     };
     (standing.token, standing.wanted) = (answer.cluster_token, answer.wanted);
     (standing.has_leader, standing.leads_in) = (answer.has_leader, answer.leads_in);
@@ -90,10 +90,10 @@ mod tests {
 
     #[test]
     fn a_standing_survives_its_way() {
-        let mut standing = Standing {
+        let mut standing = PeerReport {
             voters: vec![Some(0), None, Some(2)],
             replaces: (5 << 64) + 6,
-            ..Standing::default()
+            ..PeerReport::default()
         };
         let content = standing.content.insert(Content::default());
         (content.has_state, content.revision, content.last) = (true, 7, LogId { term: 8, index: 9 });
@@ -107,7 +107,7 @@ mod tests {
     fn the_answer_of_a_binary_below_the_floor_does_not_count() {
         let answer = SurveyResponse {
             replaces: Default::default(),
-            ..encode("a".to_owned(), Standing::default())
+            ..encode("a".to_owned(), PeerReport::default())
         };
         let refusal = decode(answer).map_err(|status| status.message().to_owned());
         assert_eq!(refusal, Err(floor::refusal("a")));

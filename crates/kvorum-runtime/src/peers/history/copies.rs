@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use kvorum_model::Command;
-use kvorum_node::history::{Provenance, Witness};
+use kvorum_replica::history::{Provenance, Witness};
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 

@@ -1,10 +1,10 @@
 //! Conversion of a [`Witness`] to and from its protobuf message.
 
 use kvorum_mvcc::TermMark;
-use kvorum_node::history::{History, Membership, Witness};
 use kvorum_proto::kvorum::v1::HistoryWitness;
 use kvorum_proto::kvorum::v1::history_witness::Mark;
 use kvorum_raft::{Configuration, LogId};
+use kvorum_replica::history::{History, Membership, Witness};
 use tonic::Status;
 
 use crate::peers::handshake::{bytes_of, number};

@@ -1,6 +1,6 @@
 //! The recovered cluster takes writes, so no other site may do so.
 
-use kvorum_api::core::site::site_name;
+use kvorum_api::member::site::site_name;
 use kvorum_mvcc::site::SiteId;
 
 use crate::participant::message::SiteReport;

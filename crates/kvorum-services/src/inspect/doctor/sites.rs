@@ -1,6 +1,6 @@
 //! Findings about the role of a cluster among its sites.
 
-use kvorum_api::core::site::{LAG_MAX_MS, last_contact, site_name, writer_name};
+use kvorum_api::member::site::{LAG_MAX_MS, last_contact, site_name, writer_name};
 use kvorum_proto::kvorum::v1::finding::Severity::{Critical, Warning};
 use kvorum_proto::kvorum::v1::{Finding, OtherSite, SiteRelation, SiteRole, SiteStatus};
 

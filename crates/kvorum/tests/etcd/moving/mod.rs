@@ -2,7 +2,7 @@
 //!
 //! `KVORUM_MOVE_ROUNDS` repeats the random tests with other seeds. `tools/etcd-move/run` does that, also with other versions of etcd.
 
-mod adoption;
+mod migration;
 mod snapshots;
 mod standby;
 

@@ -203,7 +203,7 @@ impl Worker {
         let blobs: Vec<Bytes> = parts.into_iter().map(|part| part.blob).collect();
         let mut file = tempfile::tempfile().unwrap();
         std::io::Write::write_all(&mut file, &blobs.concat()).unwrap();
-        let database = kvorum_etcd::Database::open(file).unwrap();
+        let database = kvorum_etcd_files::Database::open(file).unwrap();
         let converted = database.convert(MemStore::new(), &mut |_, _| true).unwrap();
         let view = converted.machine.reader().view();
         let everything = etcd::RangeRequest {

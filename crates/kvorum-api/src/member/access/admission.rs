@@ -1,0 +1,123 @@
+//! Authorization of a call that may outlive its token, such as a wait for a lock.
+//!
+//! The token is verified once, when the call arrives. From then on the call acts as the token's user, for as long as that
+//! user exists, has the same password, and has the permissions that the call needs. Each step is still checked against
+//! the current permissions.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use kvorum_model::{Access, Caller, Error, KeyRange, Secret};
+use kvorum_mvcc::AuthState;
+use kvorum_proto::status_of;
+use tonic::Status;
+
+use crate::audit::{RequestAudit, Subject};
+use crate::context::Context;
+use crate::member::MemberApi;
+
+/// Interval at which an idle call checks its user. Notifying the calls instead would add work to every applied batch.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The authenticated caller of a long call.
+#[derive(Clone)]
+pub struct Admission {
+    /// The request's context without its token. It names the user as a certificate does, which needs no further proof.
+    context: Context,
+    /// The password hash at the time of the admission; `None` if no password identified the user. Hashes are salted, so
+    /// a user that is deleted and added again has another one.
+    password: Option<Secret>,
+    needs: Vec<(KeyRange, Access)>,
+}
+
+impl MemberApi {
+    /// Authenticates a long call that reads `range`.
+    pub async fn admit(&self, context: &Context, range: KeyRange) -> Result<Admission, Status> {
+        // This member may not have applied a new permission yet, or the start of authentication.
+        let may_read = |auth: &AuthState, caller: Option<&Caller>| auth.check(caller, &range, Access::Read);
+        let may_be_behind = match self.check(context, may_read).await {
+            Ok(passed) => passed.0.is_none() && context.token.is_some(),
+            Err(_) => self.handle.leader() != 0,
+        };
+        if may_be_behind {
+            self.barrier(context).await?;
+        }
+
+        // The hash must come from the same state that accepts the caller.
+        let mut password = None;
+        let check = |auth: &AuthState, caller: Option<&Caller>| {
+            password = caller.and_then(|caller| auth.password(&caller.user).ok());
+            may_read(auth, caller)
+        };
+        let passed = self.permit(context, Subject::Range(&range), check).await;
+        let caller = passed.map_err(|error| status_of(&error))?.0;
+
+        let mut context = context.clone();
+        match context.token.take() {
+            Some(_) => context.certified = caller.map(|caller| caller.user.into()),
+            None => password = None,
+        }
+        Ok(Admission {
+            context,
+            password,
+            needs: vec![(range, Access::Read)],
+        })
+    }
+}
+
+impl Admission {
+    /// Makes the call depend on the permission to write `key`, too.
+    pub fn require_write(&mut self, key: Bytes) {
+        self.needs.push((KeyRange::point(key), Access::Write));
+    }
+
+    /// The context for the call's next read or write, which gets a request timeout of its own. Fails like [`Self::check`].
+    pub fn next_step(&self, api: &MemberApi) -> Result<Context, Status> {
+        self.check(api)?;
+        Ok(Context {
+            deadline: api.handle.deadline(None),
+            ..self.context.clone()
+        })
+    }
+
+    /// Fails if the user was deleted, has another password, or has lost a permission that the call needs.
+    pub fn check(&self, api: &MemberApi) -> Result<(), Status> {
+        self.check_in(&api.handle.state().auth()).map_err(|error| {
+            self.audit().denied(Subject::Nothing, &error);
+            status_of(&error)
+        })
+    }
+
+    fn check_in(&self, auth: &AuthState) -> Result<(), Error> {
+        if !auth.is_enabled() {
+            return Ok(());
+        }
+        let user = self.context.certified.as_deref().ok_or(Error::UserEmpty)?;
+        if self.password.is_some() && auth.password(user).ok() != self.password {
+            return Err(Error::InvalidToken);
+        }
+
+        let caller = Caller {
+            user: user.to_owned(),
+            auth_revision: auth.revision(),
+        };
+        self.needs
+            .iter()
+            .try_for_each(|(range, access)| auth.check(Some(&caller), range, *access))
+    }
+
+    /// Waits until [`Self::check`] fails, and returns its error.
+    pub async fn revoked(&self, api: &MemberApi) -> Status {
+        loop {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            if let Err(status) = self.check(api) {
+                return status;
+            }
+        }
+    }
+
+    /// The audit record of the call.
+    pub fn audit(&self) -> &RequestAudit {
+        &self.context.audit
+    }
+}
