@@ -2,7 +2,7 @@
 // k8s.io/api and k8s.io/apimachinery. Messages of the same shape share an entry. Kubernetes never gives a number
 // another meaning, so a newer field only lacks its name.
 //
-// The commands read the same texts (crates/kvorum-kubernetes/src/schema.rs), so keep JavaScript out of them.
+// The commands read the same texts (crates/kvorum-commands/src/kubernetes/schema.rs), so keep JavaScript out of them.
 //
 // An entry is the name of a message, a colon, and a list of `NUMBER=NAME:TYPE`, which may go on in indented lines.
 // TYPE is `int`, `bool`, `time`, `quantity`, `intOrText`, `json` or another message; without it, the field is text.

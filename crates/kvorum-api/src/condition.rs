@@ -15,7 +15,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-use kvorum_metrics::Exposition;
 use kvorum_model::Alarm;
 use kvorum_proto::kvorum::v1::finding::Severity;
 use kvorum_proto::kvorum::v1::{MemberCondition, MemberReport, StatusResponse};
@@ -23,6 +22,7 @@ use kvorum_proto::kvorum::v1::{MemberCondition, MemberReport, StatusResponse};
 pub use self::finding::detail_about;
 pub use self::lines::backup_error;
 pub use self::table::Condition;
+use crate::prometheus::Exposition;
 
 /// A way to ask a member whether it is well. `/livez` is none of them, because a restart ends no condition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

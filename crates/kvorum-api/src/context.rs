@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 
 use http::{Extensions, HeaderMap, HeaderValue};
 use kvorum_model::{CommandLimits, SessionRef};
-use kvorum_port::Secured;
 use kvorum_proto::Outcome;
 use tonic::{Request, Status};
 
 use crate::audit::{Proof, RequestAudit};
 use crate::errors::Cause;
+use crate::port::Secured;
 use crate::replica::handle::ReplicaHandle;
 
 /// The room that a log entry has beyond the limit on requests.

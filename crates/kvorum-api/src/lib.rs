@@ -25,6 +25,8 @@ pub mod metrics;
 mod metrics_page;
 mod mutex;
 pub mod names;
+pub mod port;
+pub mod prometheus;
 pub mod replica;
 pub mod space;
 pub mod time;
@@ -34,6 +36,8 @@ pub mod versions;
 mod tests {
     /// All modules of this crate, from the bottom to the top. A module imports only from those before it.
     const LAYERS: &[&str] = &[
+        "prometheus",
+        "port",
         "blocking",
         "mutex",
         "time",

@@ -28,7 +28,6 @@ use std::sync::Arc;
 use kvorum_model::{Alarm, Command, Reply, Revision};
 pub use kvorum_options::WIRE_OVERHEAD_BYTES;
 use kvorum_options::{InitialMember, MemberOptions};
-use kvorum_port::http::Phase;
 use kvorum_proto::etcdserverpb::ResponseHeader;
 use kvorum_replica::discovery::Wanted;
 use tokio::sync::watch;
@@ -49,6 +48,7 @@ use crate::errors::{RequestError, unexpected_reply};
 use crate::memory::write_budget::WriteBudget;
 use crate::methods::rpc::Rpc;
 use crate::metrics::{Metrics, SLOW_READ_INDEX};
+use crate::port::http::Phase;
 use crate::replica::handle::ReplicaHandle;
 use crate::replica::watching::WatchHandle;
 

@@ -25,13 +25,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use http::Response;
-use kvorum_metrics::{Counter, Exposition};
 use tonic::body::Body;
 
 pub(crate) use self::sending::Holders;
 pub use self::sending::{PIECE_BYTES, WholeFrames};
 use crate::limits::is_within_share;
 use crate::memory::budget::{Budget, Reserved};
+use crate::prometheus::{Counter, Exposition};
 
 /// Memory of a request in progress: its task, its state in the HTTP library, and one piece of its response.
 const CALL_BYTES: usize = 8 * 1024;

@@ -15,10 +15,8 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-pub use kvorum_metrics::{Counter, Exposition, Family, Histogram};
 use kvorum_model::Reply;
 use kvorum_mvcc::Applied;
-pub use kvorum_port::Traffic;
 use tonic::{Code, Status};
 
 pub use self::clients::ClientRequests;
@@ -26,6 +24,8 @@ pub use self::peers::{PeerMetrics, Peers, Transfers};
 pub use self::watch_sends::{WatchSend, WatchSends};
 use crate::activity::Activity;
 use crate::methods::rpc::Rpc;
+pub use crate::port::Traffic;
+pub use crate::prometheus::{Counter, Exposition, Family, Histogram};
 
 /// A histogram of lease TTLs. As in etcd, the upper bounds of the buckets are powers of two, from 1 s to 2²³ s (97
 /// days).

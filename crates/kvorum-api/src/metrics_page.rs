@@ -7,11 +7,11 @@ mod process;
 
 use std::sync::atomic::Ordering;
 
-use kvorum_metrics::{Bounds, Exposition};
 use kvorum_raft::Role;
 
 use crate::methods::rpc::{Rpc, RpcLabels};
 use crate::metrics::{CODES, LeaseTtls, Metrics, REST_METHODS, store_work};
+use crate::prometheus::{Bounds, Exposition};
 use crate::replica::handle::ReplicaHandle;
 
 /// Whether a healthy member may keep such a call waiting: for a lock, for a search, or for another site. etcd's alert on slow requests

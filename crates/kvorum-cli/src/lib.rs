@@ -23,6 +23,7 @@ pub mod password;
 pub mod permitted;
 pub mod print;
 pub mod progress;
+pub mod records;
 pub mod scratch;
 pub mod stdin;
 pub mod text;

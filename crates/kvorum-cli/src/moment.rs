@@ -1,17 +1,18 @@
-//! Moments in the history of the store: their times in this machine's zone, and their revisions. `kvorum-moment` parses them.
+//! Moments in the history of the store: their times in this machine's zone, and their revisions. [`written`] parses them.
 
 mod local_zone;
+pub mod written;
 
 use std::sync::Once;
 
 use kvorum_client::proto::v1::{MomentRequest, MomentResponse, moment_request};
 use kvorum_client::{Code, Error, Inspect};
 use kvorum_model::shell;
-use kvorum_moment::{Written, unix_ms};
 use time::format_description::well_known::Rfc3339;
 use time::{OffsetDateTime, PrimitiveDateTime, UtcOffset};
 
 use crate::failure::Failure;
+use crate::moment::written::{Written, unix_ms};
 
 /// The forms of a moment, for the help of commands.
 pub const HELP: &str = "A MOMENT is a revision (41), a time ago (10m, '2 days ago'), a local time (14:05, 'yesterday 14:05', \
@@ -63,7 +64,7 @@ pub fn parse(text: &str) -> Result<Moment, String> {
 /// # Errors
 /// The text is a time, or no moment at all.
 pub fn parse_revision(text: &str) -> Result<i64, String> {
-    match kvorum_moment::parse(text.strip_prefix('+').unwrap_or(text), OffsetDateTime::now_utc()) {
+    match crate::moment::written::parse(text.strip_prefix('+').unwrap_or(text), OffsetDateTime::now_utc()) {
         Ok(Written::Revision(revision)) => Ok(revision),
         _ => Err(format!("a revision is a number from 1 to {}", i64::MAX)),
     }
@@ -76,15 +77,17 @@ fn parse_in(
     check_zone: fn() -> Result<(), String>,
 ) -> Result<Moment, String> {
     let local_now = zone(now).and_then(|offset| now.checked_to_offset(offset));
-    Ok(match kvorum_moment::parse(text, local_now.unwrap_or(now))? {
-        Written::Revision(revision) => Moment::Revision(revision),
-        Written::Ago(ms) => Moment::Ago(ms),
-        Written::Time(ms) => Moment::Time(ms),
-        Written::Local(local) => {
-            check_zone()?;
-            Moment::Time(unix_ms(in_zone(local, zone)?)?)
-        }
-    })
+    Ok(
+        match crate::moment::written::parse(text, local_now.unwrap_or(now))? {
+            Written::Revision(revision) => Moment::Revision(revision),
+            Written::Ago(ms) => Moment::Ago(ms),
+            Written::Time(ms) => Moment::Time(ms),
+            Written::Local(local) => {
+                check_zone()?;
+                Moment::Time(unix_ms(in_zone(local, zone)?)?)
+            }
+        },
+    )
 }
 
 /// The instant at which the clocks of the zone show `local`.

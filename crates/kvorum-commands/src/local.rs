@@ -8,11 +8,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use kvorum_cli::failure::Failure;
 use kvorum_client::TlsOptions;
 use kvorum_options::{Address, MemberOptions};
-use kvorum_settings::config::installed::{CONFIG_FILE, ENV_FILE, Installation};
 
 pub use self::choice::{complete_arguments, with_option};
 use crate::Identity;
 use crate::commands::status::host_port;
+use crate::settings::config::installed::{CONFIG_FILE, ENV_FILE, Installation};
 
 /// Whether the command has read a member's settings. It must not borrow from another member on this machine then.
 static IS_LOADED: AtomicBool = AtomicBool::new(false);

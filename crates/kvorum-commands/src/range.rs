@@ -9,6 +9,7 @@ use clap::Args;
 use kvorum_cli::escape::{self, KeySyntax};
 use kvorum_cli::failure::Failure;
 use kvorum_cli::permitted::{RESTRICTED, Range, readable_parts};
+use kvorum_cli::records::record::{Record, revision};
 use kvorum_client::proto::etcd;
 use kvorum_client::proto::mvcc::KeyValue;
 use kvorum_client::{Client, Error, prefix_range};
@@ -16,7 +17,6 @@ use kvorum_model::shell;
 
 use crate::inspect::words;
 use crate::{Output, bytes, key, revision_failure};
-use kvorum_records::record::{Record, revision};
 
 /// Number of records per request when a range is printed.
 const PAGE_RECORDS: i64 = 1000;

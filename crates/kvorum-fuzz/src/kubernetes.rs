@@ -2,8 +2,8 @@
 
 use std::convert::Infallible;
 
-use kvorum_kubernetes::Object;
-use kvorum_kubernetes::secret::HIDDEN;
+use kvorum_commands::kubernetes::Object;
+use kvorum_commands::kubernetes::secret::HIDDEN;
 
 use crate::{Target, split};
 

@@ -7,14 +7,14 @@ use std::path::Path;
 use clap::{Args, FromArgMatches};
 use kvorum_cli::escape;
 use kvorum_cli::moment::{self, Moment, format_time};
+use kvorum_cli::records::record::{ExportLine, parse_line};
+use kvorum_commands::settings::config::{Configuration, Flags, Sources, auth_token};
+use kvorum_commands::settings::etcd::{self, urls, values};
+use kvorum_commands::settings::start::{EnvFile, StoreFlags, Variables};
 use kvorum_model::SkipEntry;
 use kvorum_model::units::{format_duration, format_size, parse_duration, parse_size};
 use kvorum_options::join_token::JoinToken;
 use kvorum_options::{Address, InitialMember};
-use kvorum_records::record::{ExportLine, parse_line};
-use kvorum_settings::config::{Configuration, Flags, Sources, auth_token};
-use kvorum_settings::etcd::{self, urls, values};
-use kvorum_settings::start::{EnvFile, StoreFlags, Variables};
 
 use crate::{Target, in_file, split, texts};
 
@@ -88,7 +88,7 @@ pub(crate) const TARGETS: &[Target] = &[
     Target {
         name: "hosts",
         examples: hosts_examples,
-        check: kvorum_settings::start::fuzz_hosts,
+        check: kvorum_commands::settings::start::fuzz_hosts,
         rounds: 2000,
     },
     Target {
@@ -106,7 +106,7 @@ pub(crate) const TARGETS: &[Target] = &[
     Target {
         name: "import",
         examples: import_examples,
-        check: kvorum_records::import::fuzz,
+        check: kvorum_cli::records::import::fuzz,
         rounds: 2000,
     },
     Target {
@@ -118,7 +118,7 @@ pub(crate) const TARGETS: &[Target] = &[
     Target {
         name: "etcdctl-line",
         examples: etcdctl_examples,
-        check: kvorum_etcdctl::fuzz,
+        check: kvorum_commands::etcdctl::fuzz,
         rounds: 500,
     },
     Target {
@@ -330,7 +330,7 @@ fn env_file_examples() -> Vec<Vec<u8>> {
 
 /// The syntax of `.env` and of systemd's files, and the variables of kvorum and of the replaced systems.
 fn env_file(input: &[u8]) -> bool {
-    kvorum_settings::config::installed::environment_file::parse(&String::from_utf8_lossy(input));
+    kvorum_commands::settings::config::installed::environment_file::parse(&String::from_utf8_lossy(input));
     in_file(input, |path| load(None, EnvFile::Given(path), Vec::new())).is_some()
 }
 
@@ -437,5 +437,5 @@ fn history_examples() -> Vec<Vec<u8>> {
 }
 
 fn history(input: &[u8]) -> bool {
-    kvorum_check::History::read_json_lines(input).is_ok()
+    kvorum_testkit::check::History::read_json_lines(input).is_ok()
 }

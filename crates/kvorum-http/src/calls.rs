@@ -9,7 +9,7 @@ use kvorum_api::context::CertificateUser;
 use kvorum_api::context::credentials::token_of_http;
 use kvorum_api::grpc::routes::Services;
 use kvorum_api::memory::budget::Held;
-use kvorum_port::Secured;
+use kvorum_api::port::Secured;
 use prost_reflect::prost::Message;
 use tonic::body::Body;
 use tonic::metadata::{AsciiMetadataKey, MetadataMap, MetadataValue};

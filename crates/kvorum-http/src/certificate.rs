@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use http::header::ORIGIN;
 use http::{HeaderMap, Request, Version};
-use kvorum_port::Secured;
+use kvorum_api::port::Secured;
 
 use crate::hosts::{host_of, is_forwarded, is_from_other_site};
 

@@ -11,7 +11,7 @@ use http::Request;
 use hyper::body::Incoming;
 use kvorum_api::grpc::routes::{Answering, HttpCall, Rest};
 use kvorum_api::member::MemberApi;
-use kvorum_port::{Secured, plain};
+use kvorum_api::port::{Secured, plain};
 
 use crate::hosts::host_of;
 use crate::rest::is_for_keys;

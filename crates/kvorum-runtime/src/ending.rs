@@ -4,8 +4,8 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use kvorum_api::port::BindError;
 use kvorum_options::{Key, MemberOptions, Spelling};
-use kvorum_port::BindError;
 use tokio::sync::watch;
 
 /// The reason why a member failed to start. Each message is one line.

@@ -10,14 +10,14 @@ pub(crate) mod expiry;
 use std::net::TcpListener;
 use std::sync::Arc;
 
+use kvorum_api::port::http;
+use kvorum_api::port::sockets::Socket;
 use kvorum_options::etcd::{Endpoint, Listener, Serves};
 use kvorum_options::{Address, Key, MemberOptions};
-use kvorum_port::sockets::Socket;
 use kvorum_tls::{PeerTls, ServerTls};
 
 use crate::ending::ServeError;
 use crate::peers::dial::{Calls, PlaintextPeers};
-use kvorum_port::http;
 
 /// The bound sockets.
 pub(crate) struct Listeners {

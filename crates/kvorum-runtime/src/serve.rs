@@ -7,18 +7,16 @@ use std::time::{Duration, Instant};
 
 use kvorum_api::audit::Audit;
 use kvorum_api::auth::jwt::Jwt;
+use kvorum_api::port::http::HttpServer;
 use kvorum_options::{AuthToken, MemberOptions};
-use kvorum_port::http::HttpServer;
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
 use crate::bootstrap::{self, StartContext, Started, discovery};
-use crate::ending::End;
-use crate::ending::{Restart, ServeError, StartError};
+use crate::ending::{End, Restart, ServeError, StartError};
 use crate::listeners::Listeners;
 use crate::member::availability::{self, Availability};
-use crate::member::drain;
-use crate::member::{BuildRoutes, Member};
+use crate::member::{BuildRoutes, Member, drain};
 use crate::threads::{compactor, settings_log, standby};
 
 /// How long a stopping leader waits for another member to take over leadership.

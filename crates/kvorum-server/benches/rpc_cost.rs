@@ -20,6 +20,7 @@ use kvorum_api::member::report::Reporter;
 use kvorum_api::memory::budget::Budget;
 use kvorum_api::memory::write_budget::WriteBudget;
 use kvorum_api::metrics::Metrics;
+use kvorum_api::port::http::{HttpLimits, HttpServer, Phase, listen};
 use kvorum_api::replica::handle::{HandleOptions, Identity, ReplicaPort, StoreMetrics, replica_handle};
 use kvorum_api::replica::mailbox::{Batch, Mailbox};
 use kvorum_api::replica::watching::watch_hub;
@@ -28,7 +29,6 @@ use kvorum_mvcc::watch::HubOptions;
 use kvorum_mvcc::{Applied, ClusterState, MemStore, StateMachine};
 use kvorum_options::etcd::Serves;
 use kvorum_options::{Address, MemberOptions};
-use kvorum_port::http::{HttpLimits, HttpServer, Phase, listen};
 use kvorum_proto::etcdserverpb::kv_client::KvClient;
 use kvorum_proto::etcdserverpb::{PutRequest, RangeRequest};
 use kvorum_proto::kvorum::v1::{

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use kvorum_check::{History, Op, OpId, Outcome};
 use kvorum_raft::{MemberId, Micros, Seq, Term};
+use kvorum_testkit::check::{History, Op, OpId, Outcome};
 
 use crate::clients::{Client, key};
 use crate::env::Env;

@@ -7,13 +7,15 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use kvorum_check::{Guard, History, KeyRange as CheckedRange, Kv, Op, OpId, Outcome, Pair, Reply as Told};
 use kvorum_model::{
     Command, Compare, CompareResult, CompareTarget, DeleteRangeRequest, Error, KeyRange, KeyValue,
     PutRequest, RangeRequest, RangeResponse, Reply, RequestOp, ResponseOp, Revision, SessionRef, TxnRequest,
 };
 use kvorum_raft::{MemberId, Micros};
 use kvorum_replica::{LeaseAnswer, LeaseAsk};
+use kvorum_testkit::check::{
+    Guard, History, KeyRange as CheckedRange, Kv, Op, OpId, Outcome, Pair, Reply as Told,
+};
 
 use crate::bugs::Bug;
 use crate::env::{Env, Event};

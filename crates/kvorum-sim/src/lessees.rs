@@ -8,11 +8,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use kvorum_check::{History, Op, OpId, Outcome, Record, Reply as Told};
 use kvorum_model::{Command, EventKind, PutRequest, Reply, Revision};
 use kvorum_mvcc::{LeaseChange, RevisionEvents};
 use kvorum_raft::{MemberId, Micros};
 use kvorum_replica::{LeaseAnswer, LeaseAsk};
+use kvorum_testkit::check::{History, Op, OpId, Outcome, Record, Reply as Told};
 
 use crate::clients::{Answer, Request};
 use crate::env::{Env, Event};

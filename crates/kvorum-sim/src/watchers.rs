@@ -5,11 +5,11 @@
 
 use std::collections::BTreeMap;
 
-use kvorum_check::{KeyRange as CheckedRange, Received};
 use kvorum_model::{Event as Change, EventKind, KeyRange, Revision};
 use kvorum_mvcc::RevisionEvents;
 use kvorum_mvcc::watch::{CatchUpBudget, Hub, HubOptions, StreamId, WatchOutput, WatchRequest};
 use kvorum_raft::{MemberId, Micros};
+use kvorum_testkit::check::{KeyRange as CheckedRange, Received};
 
 use crate::bugs::Bug;
 use crate::clients::{checked_kv, key};
@@ -159,7 +159,7 @@ pub(crate) struct Watcher {
     /// What it wants next; 0: whatever comes.
     next: Revision,
     /// What it saw, for the checker; the last one grows. A compaction begins another.
-    seen: Vec<kvorum_check::Watcher>,
+    seen: Vec<kvorum_testkit::check::Watcher>,
 }
 
 impl Watcher {
@@ -197,8 +197,11 @@ impl Watcher {
     fn start_at(&mut self, revision: Revision) {
         self.next = revision;
         let range = checked_range(&self.range);
-        self.seen
-            .push(kvorum_check::Watcher::new(self.id as u64, revision as u64, range));
+        self.seen.push(kvorum_testkit::check::Watcher::new(
+            self.id as u64,
+            revision as u64,
+            range,
+        ));
     }
 
     fn connection(&self) -> Connection {
@@ -313,7 +316,7 @@ impl Watcher {
             .is_some_and(|seen| seen.complete_to.is_some_and(|to| to >= revision))
     }
 
-    pub(crate) fn into_seen(self) -> Vec<kvorum_check::Watcher> {
+    pub(crate) fn into_seen(self) -> Vec<kvorum_testkit::check::Watcher> {
         self.seen
     }
 }
@@ -331,10 +334,10 @@ fn checked_range(range: &KeyRange) -> CheckedRange {
     }
 }
 
-fn checked_event(change: &Change) -> kvorum_check::Event {
+fn checked_event(change: &Change) -> kvorum_testkit::check::Event {
     match change.kind {
-        EventKind::Put => kvorum_check::Event::Put(checked_kv(&change.kv)),
-        EventKind::Delete => kvorum_check::Event::Delete {
+        EventKind::Put => kvorum_testkit::check::Event::Put(checked_kv(&change.kv)),
+        EventKind::Delete => kvorum_testkit::check::Event::Delete {
             key: change.kv.key.clone(),
             revision: change.kv.mod_revision as u64,
         },

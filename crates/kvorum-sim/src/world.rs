@@ -9,10 +9,10 @@ use std::ops::RangeInclusive;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use kvorum_check::{Evidence, FinalState, History, KeyRange, Limits, Op, OpId, Outcome, Reply};
 use kvorum_raft::{MemberId, Micros};
 use kvorum_replica::{Readiness, Upgrade};
 use kvorum_testkit::Random;
+use kvorum_testkit::check::{Evidence, FinalState, History, KeyRange, Limits, Op, OpId, Outcome, Reply};
 
 use crate::availability::{self, Outage};
 use crate::bugs::Bug;

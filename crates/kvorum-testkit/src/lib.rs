@@ -2,6 +2,7 @@
 //! core, the durable state of a modelled Raft member, the check of a crate's layers, and the report of a skipped test.
 //! No crate of the program depends on it.
 
+pub mod check;
 mod counts;
 mod disk;
 mod layers;

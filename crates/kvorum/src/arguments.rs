@@ -7,8 +7,8 @@ use std::path::Path;
 
 use clap::{Arg, Command};
 use kvorum_commands::commands::{etcdctl, etcdutl, lease};
-use kvorum_settings::etcd;
-use kvorum_settings::start::REPLACED;
+use kvorum_commands::settings::etcd;
+use kvorum_commands::settings::start::REPLACED;
 
 /// Arguments of the program itself, not of `serve`.
 const OWN: [&str; 4] = ["-h", "--help", "-V", "--version"];

@@ -92,7 +92,7 @@ fn overview(command: &clap::Command) -> String {
 /// The exit code: success after help or version, else that of a usage error, which is already printed.
 pub fn parse(args: Vec<OsString>) -> Result<Command, ExitCode> {
     let mut definition = definition();
-    let mut args = arguments::arguments(args, &definition, kvorum_settings::start::is_set);
+    let mut args = arguments::arguments(args, &definition, kvorum_commands::settings::start::is_set);
     let mut parsed = definition.try_get_matches_from_mut(&args);
     if parsed.is_err()
         && let Some(shorter) = arguments::without_granted_ttl(&args)

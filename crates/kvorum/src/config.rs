@@ -8,8 +8,8 @@ use kvorum_cli::args::{Format, raw_refused};
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
 use kvorum_cli::print::Output;
+use kvorum_commands::settings::etcd::{CheckedFile, check_file};
 use kvorum_runtime::has_data;
-use kvorum_settings::etcd::{CheckedFile, check_file};
 
 use crate::serve::SourceArgs;
 

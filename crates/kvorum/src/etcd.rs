@@ -9,8 +9,8 @@ use std::io::Write;
 
 use clap::Args;
 use kvorum_cli::failure::{self, Failure};
+use kvorum_commands::settings::etcd::{Action, read_arguments};
 use kvorum_runtime::has_data;
-use kvorum_settings::etcd::{Action, read_arguments};
 
 use crate::serve::{self, Run};
 

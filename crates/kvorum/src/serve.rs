@@ -14,11 +14,11 @@ use clap::Args;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
 use kvorum_cli::password::parse_user;
+use kvorum_commands::settings::config::{Configuration, Flags, ServeSettings, Sources, memory};
+use kvorum_commands::settings::start::{EnvFile, StoreFlags, Variables};
 use kvorum_options::standby::StandbyOptions;
 use kvorum_runtime::{ServeError, check_standby, find_data_dir};
 use kvorum_server::{Observer, serve};
-use kvorum_settings::config::{Configuration, Flags, ServeSettings, Sources, memory};
-use kvorum_settings::start::{EnvFile, StoreFlags, Variables};
 
 /// Run a member
 #[derive(Args)]

@@ -15,7 +15,6 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use kvorum_port::Traffic;
 use kvorum_proto::kvorum::v1 as pb;
 use kvorum_raft::Persist;
 use kvorum_replica::ReplicaStatus;
@@ -27,6 +26,7 @@ pub use self::top::merge_top;
 pub use self::trace::{client as client_address, for_same_client};
 use crate::limits::ledger::Ledger;
 use crate::mutex::lock;
+use crate::port::Traffic;
 pub use crate::time::SAMPLE_INTERVAL;
 
 /// A member reports this many holders, so that their sums over all members are right for the largest.

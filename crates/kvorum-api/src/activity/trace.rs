@@ -15,7 +15,6 @@ use http::header::USER_AGENT;
 use http::{Request, Response};
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use kvorum_model::{Command, RequestOp, TxnRequest};
-use kvorum_port::ClientAddress;
 use kvorum_proto::kvorum::v1 as pb;
 use tonic::Status;
 use tonic::body::Body;
@@ -27,6 +26,7 @@ use super::{Activity, now_ms, slow};
 use crate::limits::ledger::{Claim, Resource};
 use crate::methods::{HttpCall, Traced};
 use crate::mutex::lock;
+use crate::port::ClientAddress;
 
 /// More of a user agent is not kept, in bytes.
 const AGENT_BYTES_MAX: usize = 80;

@@ -11,12 +11,13 @@ mod writer;
 use std::sync::Arc;
 use std::time::Instant;
 
+pub use kvorum_options::{AuditOptions, OnAuditFailure};
+
 pub(crate) use self::methods::Method;
 pub use self::record::{Proof, Subject};
 pub use self::request::RequestAudit;
 use self::writer::Writer;
-use kvorum_metrics::Exposition;
-pub use kvorum_options::{AuditOptions, OnAuditFailure};
+use crate::prometheus::Exposition;
 
 /// The audit log of a member; off by default. Cheap to clone.
 #[derive(Clone, Debug, Default)]

@@ -17,7 +17,6 @@ use std::time::Duration;
 use http::{Extensions, Response, StatusCode};
 use kvorum_model::{Command, Error};
 use kvorum_mvcc::Applied;
-use kvorum_port::plain;
 use kvorum_proto::{OUTCOME, Outcome as Effect};
 use tonic::body::Body;
 use tonic::{Code, Status};
@@ -28,6 +27,7 @@ use super::record::{self, Outcome, Proof, Record, Subject, Target};
 use super::writer::Written;
 use crate::answering::{Answering, Routed};
 use crate::errors::RequestError;
+use crate::port::plain;
 
 /// Maximum time that a response waits for its audit line to be written.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 
 use super::output::Output;
 use super::record;
-use kvorum_metrics::Counter;
+use crate::prometheus::Counter;
 
 /// Maximum total size of the queued lines, in bytes.
 const WAITING_BYTES_MAX: usize = 8 * 1024 * 1024;

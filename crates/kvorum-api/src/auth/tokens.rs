@@ -10,10 +10,10 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use kvorum_metrics::Counter;
 use kvorum_mvcc::AuthChange;
 
 use crate::limits::ledger::Claim;
+use crate::prometheus::Counter;
 
 /// Maximum number of stored tokens, which bounds their memory.
 pub(crate) const TOKENS_MAX: usize = 262_144;

@@ -13,13 +13,13 @@
 use std::time::Duration;
 
 use http::{HeaderMap, HeaderValue, Response};
-use kvorum_port::RefusedStream;
 use kvorum_proto::{EtcdError, Outcome, Reason};
 use tonic::body::Body;
 use tonic::{Code, Status};
 
 use crate::context::{header, requires_leader, timeout_of};
 use crate::methods::{MethodInfo, Shape};
+use crate::port::RefusedStream;
 use crate::replica::handle::ReplicaHandle;
 
 const NEVER_SENT: &str = "there is no connection available";

@@ -20,7 +20,6 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Request, Response};
 use http_body_util::Full;
-use kvorum_port::{Phase, RefusedStream};
 use kvorum_proto::codec::PREFIX_BYTES;
 use tokio::sync::watch;
 use tonic::Status;
@@ -35,6 +34,7 @@ use crate::member::MemberApi;
 use crate::methods::leader_need::LeaderNeed;
 use crate::methods::{MethodInfo, Shape};
 use crate::metrics::Metrics;
+use crate::port::{Phase, RefusedStream};
 use crate::replica::handle::ReplicaHandle;
 
 /// A member steps aside when it has had no leader for this many election timeouts.

@@ -3,12 +3,12 @@
 
 use std::time::Instant;
 
-use kvorum_port::http::Phase;
 use tonic::{Request, Status};
 
 use crate::context::timeout_of;
 use crate::errors::Cause;
 use crate::member::MemberApi;
+use crate::port::http::Phase;
 
 /// How long a caller is willing to wait.
 #[derive(Clone, Copy, Debug)]

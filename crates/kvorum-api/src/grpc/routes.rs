@@ -12,7 +12,6 @@ use std::sync::{Arc, OnceLock};
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, Request, Response};
 use hyper::body::Incoming;
-use kvorum_port::{ClientAddress, plain};
 use kvorum_proto::Outcome;
 use kvorum_proto::site_claim::EXPECTATION;
 use kvorum_replica::Readiness;
@@ -35,6 +34,7 @@ use crate::memory::write_budget::{Arriving, WriteBudget};
 use crate::memory::{Admitted, ClientMemory};
 use crate::methods::{MethodInfo, Shape, Start, Traced, describe};
 use crate::metrics::Metrics;
+use crate::port::{ClientAddress, plain};
 use crate::replica::handle::ReplicaHandle;
 use crate::replica::need::Need;
 

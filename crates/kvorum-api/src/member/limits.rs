@@ -3,7 +3,6 @@
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use kvorum_metrics::Exposition;
 use kvorum_model::limits::SESSIONS_MAX;
 
 use crate::activity::{SAMPLE_INTERVAL, trace};
@@ -12,6 +11,7 @@ use crate::condition::Condition;
 use crate::limits::growth::Growth;
 use crate::limits::ledger::{ByClient, Resource};
 use crate::member::MemberApi;
+use crate::prometheus::Exposition;
 use crate::replica::watching::watchers_max;
 
 /// The use that gets a warning. The share of a single connection ends above it, at 77 % in the case of streams.

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use kvorum_port::Phase;
-
 use crate::condition::Check;
 use crate::member::MemberApi;
+use crate::port::Phase;
 
 /// How long a health check waits for a linearizable read.
 pub const PROBE_TIMEOUT: Duration = Duration::from_secs(2);

@@ -3,7 +3,6 @@
 use std::pin::Pin;
 use std::time::{Duration, Instant};
 
-use kvorum_metrics::Exposition;
 use kvorum_mvcc::follow::{Contact, Phase, Step};
 pub use kvorum_mvcc::site::UNKNOWN_BRANCH;
 use kvorum_mvcc::site::{Order, Relation, Role, SiteId, SiteInfo};
@@ -16,6 +15,7 @@ use crate::context::Context;
 use crate::errors::RequestError;
 use crate::member::MemberApi;
 pub use crate::names::site_name;
+use crate::prometheus::Exposition;
 use crate::replica::handle::ReplicaHandle;
 use crate::time::rfc_3339;
 

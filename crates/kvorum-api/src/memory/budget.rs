@@ -7,12 +7,12 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use kvorum_metrics::Counter;
-use kvorum_port::Holding;
 use tokio::sync::oneshot;
 use tonic::body::Body;
 
 use crate::memory::Holders;
+use crate::port::Holding;
+use crate::prometheus::Counter;
 
 /// Interval at which a waiting request looks for responses that their clients do not read.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(250);

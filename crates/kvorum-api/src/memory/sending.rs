@@ -13,14 +13,14 @@ use bytes::{Buf, Bytes};
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, Response};
 use http_body::{Body as HttpBody, Frame, SizeHint};
-use kvorum_metrics::Counter;
-use kvorum_port::Http1Connection;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::metadata::GRPC_CONTENT_TYPE;
 
 use super::{Admitted, ClientMemory};
 use crate::memory::budget::{HeldIn, Reserved};
+use crate::port::Http1Connection;
+use crate::prometheus::Counter;
 
 /// The data that each response may have in the HTTP library without a reservation, in bytes.
 pub const PIECE_BYTES: usize = 8 * 1024;

@@ -32,7 +32,7 @@ use crate::errors::Cause;
 use crate::memory::budget::{Budget, Reserved};
 use crate::memory::uploads::{Upload, Uploads};
 use crate::memory::write_queue::{NoTurn, Turn, WriteQueue, bytes_for_visits};
-use kvorum_metrics::{Counter, Exposition};
+use crate::prometheus::{Counter, Exposition};
 
 /// Bytes added to each command's reservation, to cover queue entries and the caller's state.
 const COMMAND_OVERHEAD_BYTES: usize = 512;
@@ -310,8 +310,9 @@ pub async fn discard_if_refused(body: &mut (impl Body + Unpin), failure: Code) {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use super::*;
     use http_body_util::Full;
+
+    use super::*;
 
     #[test]
     fn a_command_is_counted_until_its_last_reference_is_dropped() {

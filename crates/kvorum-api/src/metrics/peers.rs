@@ -5,9 +5,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-use kvorum_metrics::Bounds;
-
 use super::{Counter, Exposition, Histogram};
+use crate::prometheus::Bounds;
 
 /// Metrics of the snapshot transfers to one peer, or from one peer.
 #[derive(Debug, Default)]

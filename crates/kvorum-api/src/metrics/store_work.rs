@@ -3,11 +3,11 @@
 use std::sync::Mutex;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-use kvorum_metrics::Bounds;
 use kvorum_mvcc::WorkTally;
 use kvorum_mvcc::lsm::Upkeep;
 
 use super::{Counter, Exposition, Histogram, Metrics};
+use crate::prometheus::Bounds;
 
 #[derive(Debug, Default)]
 pub(crate) struct StoreWork {

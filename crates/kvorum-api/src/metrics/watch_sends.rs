@@ -2,10 +2,10 @@
 
 use std::time::Instant;
 
-use kvorum_metrics::Bounds;
 use kvorum_mvcc::watch::WatchOutput;
 
 use super::{Exposition, Histogram};
+use crate::prometheus::Bounds;
 
 /// The durations of watch responses, by their kind.
 #[derive(Debug, Default)]

@@ -1,10 +1,9 @@
 //! Metrics with etcd's names and buckets, so that dashboards, alerts and scripts written for etcd keep working.
 
-use kvorum_metrics::{Bounds, Counter, Exposition, Histogram};
-
 use crate::methods::rpc::{Rpc, RpcLabels};
 use crate::metrics::Metrics;
 use crate::names::alarm_name;
+use crate::prometheus::{Bounds, Counter, Exposition, Histogram};
 use crate::replica::handle::ReplicaHandle;
 use crate::rpc;
 

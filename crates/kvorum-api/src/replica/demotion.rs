@@ -11,10 +11,10 @@ use std::time::{Duration, Instant};
 
 use kvorum_mvcc::follow;
 use kvorum_mvcc::site::Role;
-use kvorum_port::{Dismissal, Phase};
 use tokio::sync::watch;
 use tonic::Status;
 
+use crate::port::{Dismissal, Phase};
 use crate::replica::handle::ReplicaHandle;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

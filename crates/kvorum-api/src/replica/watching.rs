@@ -18,14 +18,14 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use kvorum_metrics::Counter;
 use kvorum_model::{Caller, Error, Event, Revision};
 use kvorum_mvcc::watch::{
     CatchUpBudget, Hub, HubOptions, LargeRevision, Previous, StreamId, WatchOutput, WatchRequest,
 };
 use kvorum_mvcc::{AuthChange, ReadError, Reader, RevisionEvents, Store, StoreError};
+use kvorum_proto::kvorum::v1::SlowWatcher;
 use kvorum_proto::status_of;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::{Semaphore, mpsc, oneshot};
 use tonic::Status;
 
 pub use self::permissions::{MayWatch, cancel_reason};
@@ -35,8 +35,7 @@ use crate::limits::is_within_share;
 use crate::memory::PIECE_BYTES;
 use crate::memory::budget::{Budget, Held};
 use crate::metrics::Metrics;
-use kvorum_proto::kvorum::v1::SlowWatcher;
-use tokio::sync::oneshot;
+use crate::prometheus::Counter;
 
 /// Maximum total size of the events queued for the hub, in bytes.
 const BACKLOG_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -939,9 +938,10 @@ fn charge(budget: &Budget, outputs: &[WatchOutput], values: &mut HashMap<usize, 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use super::*;
     use kvorum_model::{Command, KeyRange, LogEntry, Origin, PutRequest};
     use kvorum_mvcc::{ApplyEntry, MemStore, Options, Payload, StateMachine};
+
+    use super::*;
 
     /// Creates a state machine and its watch hub. The hub's driver is not started.
     fn hub() -> (StateMachine<MemStore>, WatchHandle, WatchDriver<MemStore>) {

@@ -2,12 +2,12 @@
 
 use clap::{Args, Subcommand};
 use kvorum_cli::failure::Failure;
+use kvorum_cli::records::record::revision;
 use kvorum_client::proto::etcd::AlarmMember;
 use serde_json::json;
 
 use crate::member_text::id;
 use crate::{ClientArgs, Output, TIMEOUT, run_client};
-use kvorum_records::record::revision;
 
 /// List and disarm alarms
 #[derive(Args)]

@@ -12,7 +12,7 @@ use clap::Args;
 use kvorum_cli::escape::{self, KeySyntax};
 use kvorum_cli::failure::{Code, Failure};
 use kvorum_cli::help::example;
-use kvorum_records::folder::{Git, Listing, Plan, PlanOptions, check_prefix};
+use kvorum_cli::records::folder::{Git, Listing, Plan, PlanOptions, check_prefix};
 
 use self::report::Report;
 use self::writer::{PlanWriter, RevisionSpan};

@@ -4,13 +4,13 @@ mod apply;
 
 use clap::{Args, Subcommand};
 use kvorum_cli::failure::Failure;
+use kvorum_cli::records::record::revision;
 use kvorum_client::proto::etcd;
 use kvorum_client::{Code, Error};
 use serde_json::json;
 
 use self::apply::ApplyArgs;
 use crate::{ClientArgs, Output, TIMEOUT, run_client};
-use kvorum_records::record::revision;
 
 /// Enable and disable authentication
 #[derive(Args)]

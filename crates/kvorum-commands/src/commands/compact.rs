@@ -3,10 +3,10 @@
 use clap::Args;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
+use kvorum_cli::records::record::revision;
 use serde_json::json;
 
 use crate::{ClientArgs, LONG_TIMEOUT, Output, revision_failure, run_client};
-use kvorum_records::record::revision;
 
 /// Discard the history before a revision
 #[derive(Args)]

@@ -10,6 +10,7 @@ use kvorum_cli::advice;
 use kvorum_cli::escape::KeySyntax;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
+use kvorum_cli::records::record::{records, revision};
 use kvorum_client::proto::etcd;
 use kvorum_client::{Client, ErrorKind, prefix_range};
 use serde_json::json;
@@ -17,7 +18,6 @@ use serde_json::json;
 use crate::inspect::guard;
 use crate::range::{RangeArgs, note_folder};
 use crate::{ClientArgs, LONG_TIMEOUT, Output, TIMEOUT, bytes, neighbours, run_client};
-use kvorum_records::record::{records, revision};
 
 /// What a user must know before deleting in portions.
 const PORTIONS_WARNING: &str =

@@ -15,6 +15,7 @@ use kvorum_cli::child::{self, CREDENTIALS_VARIABLE};
 use kvorum_cli::escape::{self, KeySyntax};
 use kvorum_cli::failure::{self, Failure};
 use kvorum_cli::help::example;
+use kvorum_cli::records::record::revision;
 use kvorum_cli::text;
 use kvorum_client::proto::etcd::PutRequest;
 use kvorum_client::{Client, KeyValue};
@@ -27,7 +28,6 @@ use crate::commands::put::put_if_revision;
 use crate::inspect::guard;
 use crate::range::note_folder;
 use crate::{ClientArgs, Output, TIMEOUT, key, run_client};
-use kvorum_records::record::revision;
 
 /// How much of the end of a key is in the name of its file.
 const FILE_NAME_BYTES_MAX: usize = 64;

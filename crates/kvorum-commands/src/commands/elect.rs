@@ -6,13 +6,13 @@ use clap::Args;
 use kvorum_cli::concurrency::{Interruption, Lease, TTL_S_MAX, Timing};
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
+use kvorum_cli::records::record::Record;
 use kvorum_client::Client;
 use kvorum_client::proto::mvcc::KeyValue;
 use kvorum_model::units::parse_seconds;
 
 use crate::acquire::{Attempt, Goal};
 use crate::{ClientArgs, Output, TIMEOUT, bytes, run_client};
-use kvorum_records::record::Record;
 
 /// Take part in a leader election, or observe it
 #[derive(Args)]

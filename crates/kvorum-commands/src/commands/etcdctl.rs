@@ -5,9 +5,9 @@ use std::ffi::OsString;
 use clap::Args;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
-pub use kvorum_etcdctl::{NAME, definition};
 
 use crate::block_on;
+pub use crate::etcdctl::{NAME, definition};
 
 /// Run a command of etcdctl, with etcdctl's flags and output
 #[derive(Args, Debug)]
@@ -24,5 +24,5 @@ pub fn run(args: EtcdctlArgs) -> Result<(), Failure> {
 }
 
 pub(crate) async fn execute(args: EtcdctlArgs) -> Result<(), Failure> {
-    kvorum_etcdctl::run(args.arguments).await
+    crate::etcdctl::run(args.arguments).await
 }

@@ -1,11 +1,12 @@
-//! `etcdutl`: passes its arguments to the command line in [`kvorum_etcdctl::utl`].
+//! `etcdutl`: passes its arguments to the command line in [`crate::etcdctl::utl`].
 
 use std::ffi::OsString;
 
 use clap::Args;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
-pub use kvorum_etcdctl::utl::NAME;
+
+pub use crate::etcdctl::utl::NAME;
 
 /// Check or restore a snapshot, with etcdutl's flags and output
 #[derive(Args, Debug)]
@@ -18,5 +19,5 @@ pub struct EtcdutlArgs {
 }
 
 pub fn run(args: EtcdutlArgs) -> Result<(), Failure> {
-    kvorum_etcdctl::utl::run(args.arguments)
+    crate::etcdctl::utl::run(args.arguments)
 }

@@ -18,13 +18,13 @@ use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
 use kvorum_cli::job::{Program, STOP_TIMEOUT_HELP};
 use kvorum_cli::password;
+use kvorum_cli::records::record;
 use kvorum_client::proto::etcd::RangeRequest;
 use kvorum_client::{Client, Error, ErrorKind, prefix_range};
 use kvorum_model::units::parse_duration;
 
 use self::variables::{Layer, Mapping, Variables};
 use crate::{ClientArgs, TIMEOUT, bytes, run_client};
-use kvorum_records::record;
 
 const AFTER_HELP: &str = "\
 The name of a variable is the key without the prefix, in upper case, with `_` for all but letters and digits: app/db/host \

@@ -9,13 +9,13 @@ use kvorum_cli::failure::{Code, Failure};
 use kvorum_cli::help::example;
 use kvorum_cli::moment::{self, Moment, revision_at};
 use kvorum_cli::permitted::RESTRICTED;
+use kvorum_cli::records::record::{records, revision};
 use kvorum_client::proto::etcd;
 use serde_json::json;
 
 use crate::inspect::objects;
 use crate::range::{RangeArgs, count, folder_hint, print_pages};
 use crate::{ClientArgs, Format, Output, TIMEOUT, revision_failure, run_client};
-use kvorum_records::record::{records, revision};
 
 /// Read a key or a range
 #[derive(Args)]

@@ -11,6 +11,7 @@ use kvorum_cli::escape::KeySyntax;
 use kvorum_cli::failure::{Code, Failure};
 use kvorum_cli::help::example;
 use kvorum_cli::moment::{self, Moment, Resolver};
+use kvorum_cli::records::record::revision;
 use kvorum_client::proto::etcd::RangeRequest;
 use kvorum_client::proto::mvcc::Event;
 use kvorum_client::proto::mvcc::event::EventType;
@@ -23,7 +24,6 @@ use crate::inspect::changes::{self, Span, Versions};
 use crate::inspect::command_line::CommandLine;
 use crate::range::{folder_hint, folder_of, prefix_words};
 use crate::{ClientArgs, Output, TIMEOUT, bytes, key, run_client};
-use kvorum_records::record::revision;
 
 /// After this time without an answer, the watch is asked for its progress again.
 const PROGRESS_PAUSE: Duration = Duration::from_millis(200);

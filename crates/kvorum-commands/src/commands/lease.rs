@@ -5,12 +5,12 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
+use kvorum_cli::records::record::{ExportLine, revision};
 use kvorum_client::Client;
 use kvorum_model::units::parse_seconds;
 use serde_json::json;
 
 use crate::{ClientArgs, Output, TIMEOUT, run_client};
-use kvorum_records::record::{ExportLine, revision};
 
 /// Grant, renew, list and revoke leases
 #[derive(Args)]

@@ -9,12 +9,12 @@ use kvorum_cli::concurrency::{self, Interruption, Lease, TTL_S_MAX, Timing};
 use kvorum_cli::failure::{Code, Failure};
 use kvorum_cli::help::example;
 use kvorum_cli::job::STOP_TIMEOUT_HELP;
+use kvorum_cli::records::record::{ExportLine, revision};
 use kvorum_model::units::{parse_duration, parse_seconds};
 use serde_json::json;
 
 use crate::acquire::{Attempt, Goal};
 use crate::{ClientArgs, Output, TIMEOUT, bytes, run_client};
-use kvorum_records::record::{ExportLine, revision};
 
 /// Hold a lock while a command runs, or until interrupted
 #[derive(Args)]

@@ -9,14 +9,16 @@ use kvorum_cli::escape::{self, KeySyntax};
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
 use kvorum_cli::moment::parse_revision;
+use kvorum_cli::records::record::{Record, revision};
 use kvorum_cli::{password, stdin};
-use kvorum_client::proto::etcd::{self, request_op::Request, response_op::Response};
+use kvorum_client::proto::etcd::request_op::Request;
+use kvorum_client::proto::etcd::response_op::Response;
+use kvorum_client::proto::etcd::{self};
 use kvorum_client::{Client, Condition, Error, KeyValue, Op, Txn};
 use serde_json::json;
 
 use crate::commands::lease::{hex, parse_id, parse_ttl};
 use crate::{ClientArgs, Output, TIMEOUT, bytes, is_dash, key, run_client};
-use kvorum_records::record::{Record, revision};
 
 /// Maximum size of a value on standard input, in bytes. Servers accept far less by default.
 const STDIN_BYTES_MAX: u64 = 64 << 20;

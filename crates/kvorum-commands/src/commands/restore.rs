@@ -10,13 +10,13 @@ use kvorum_cli::help::example;
 use kvorum_cli::moment::{self, Moment};
 use kvorum_cli::progress;
 use kvorum_cli::text::counted;
-use kvorum_etcdctl::restoring::{failure, give_to_owner, print_notes, warn_of_reused_revisions};
 use kvorum_model::shell;
 use kvorum_options::{InitialMember, MemberOptions};
 use kvorum_runtime::restore::{Error, Progress, RestoreOptions, RestoreReport, Source, restore_from};
 use serde_json::json;
 
 use crate::commands::backup::{self, KeyArgs, TakeoverArgs, point_json, point_text};
+use crate::etcdctl::restoring::{failure, give_to_owner, print_notes, warn_of_reused_revisions};
 use crate::inspect::words::count;
 use crate::{Format, Output, is_dash};
 

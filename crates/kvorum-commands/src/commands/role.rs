@@ -6,14 +6,15 @@ use bytes::Bytes;
 use clap::{Args, Subcommand, ValueEnum};
 use kvorum_cli::failure::Failure;
 use kvorum_cli::permitted::warn_of_wildcard;
-use kvorum_client::proto::auth::{Permission, permission::Type};
+use kvorum_cli::records::record::{ExportLine, revision};
+use kvorum_client::proto::auth::Permission;
+use kvorum_client::proto::auth::permission::Type;
 use kvorum_client::proto::etcd;
 use kvorum_client::{Client, permission, prefix_range};
 use serde_json::{Value, json};
 
 use super::auth::{done, names};
 use crate::{ClientArgs, Output, TIMEOUT, bytes, key, run_client};
-use kvorum_records::record::{ExportLine, revision};
 
 /// Manage roles and their permissions
 #[derive(Args)]

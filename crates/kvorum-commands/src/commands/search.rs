@@ -13,12 +13,12 @@ use kvorum_cli::permitted::{Permitted, RESTRICTED};
 use kvorum_client::proto::auth::permission::Type;
 use kvorum_client::proto::v1::{Match, SearchRequest};
 use kvorum_client::{Client, Code, Error, prefix_range};
-use kvorum_kubernetes::secret::{self, HIDDEN};
 use serde_json::json;
 
 use crate::inspect::command_line::CommandLine;
 use crate::inspect::json::{Lists, with_bytes};
 use crate::inspect::words::{count, excerpt, number};
+use crate::kubernetes::secret::{self, HIDDEN};
 use crate::signals::Signals;
 use crate::{ClientArgs, Output, TIMEOUT, bytes, run_client};
 

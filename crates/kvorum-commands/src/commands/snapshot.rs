@@ -10,7 +10,6 @@ use kvorum_cli::moment::{self, Moment};
 use kvorum_cli::progress;
 use kvorum_cli::scratch::Scratch;
 use kvorum_cli::text::counted;
-use kvorum_etcdctl::restoring::print_in_doubt;
 use kvorum_options::MemberOptions;
 use kvorum_runtime::restore::{
     Backup, SnapshotFormat, inspect, save_directory, save_store, store_only_warning,
@@ -18,6 +17,7 @@ use kvorum_runtime::restore::{
 
 use crate::commands::backup::{self, KeyArgs, TakeoverArgs, point_json, point_text};
 use crate::commands::restore::{self, SkipArgs};
+use crate::etcdctl::restoring::print_in_doubt;
 use crate::new_file::{self, NewFile};
 use crate::{ClientArgs, LONG_TIMEOUT, Output, is_dash, run_client};
 

@@ -11,6 +11,7 @@ use kvorum_cli::escape::{self, KeySyntax};
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
 use kvorum_cli::moment::{self, Moment, revision_at};
+use kvorum_cli::records::record::ExportLine;
 use kvorum_client::prefix_range;
 use kvorum_client::proto::etcd::RangeRequest;
 use serde_json::json;
@@ -18,7 +19,6 @@ use serde_json::json;
 use crate::inspect::folders;
 use crate::range::{ImpliedPrefix, pages};
 use crate::{ClientArgs, Output, TIMEOUT, bytes, run_client};
-use kvorum_records::record::ExportLine;
 
 /// Show keys as a tree of paths
 #[derive(Args)]

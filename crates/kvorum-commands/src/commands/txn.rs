@@ -20,6 +20,7 @@ use bytes::Bytes;
 use clap::Args;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
+use kvorum_cli::records::record::{Answer, revision};
 use kvorum_cli::text;
 use kvorum_cli::txn::{TEXT_BYTES_MAX, check_key, parse_compare};
 use kvorum_client::Op;
@@ -27,7 +28,6 @@ use kvorum_client::proto::etcd::{self, request_op};
 use serde_json::json;
 
 use crate::{ClientArgs, Output, TIMEOUT, neighbours, run_client};
-use kvorum_records::record::{Answer, revision};
 
 const SYNTAX: &str = r#"Sections, separated by blank lines or headed by their names:
   if:    TARGET(KEY) OP OPERAND      TARGET: value version create mod lease; OP: = != < >
@@ -361,8 +361,9 @@ fn unicode_escape(text: &str) -> Option<(char, usize)> {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use super::*;
     use etcd::compare::{CompareResult, CompareTarget, TargetUnion};
+
+    use super::*;
 
     #[test]
     fn strings_of_json_are_read_and_documents_are_refused() {

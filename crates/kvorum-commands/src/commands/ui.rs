@@ -1,13 +1,13 @@
 //! `ui`: serves the web console on its own port.
 
 use clap::Args;
+use kvorum_api::port::http;
 use kvorum_cli::args::TlsArgs;
 use kvorum_cli::failure::{self, Failure};
 use kvorum_cli::help::example;
 use kvorum_client::TlsOptions;
 use kvorum_http::console::ui::{CertificatePolicy, PublicOrigin, Ui, UrlSecret};
 use kvorum_options::Address;
-use kvorum_port::http;
 
 use crate::in_background;
 use crate::signals::Signals;

@@ -8,6 +8,7 @@ use kvorum_cli::escape::KeySyntax;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
 use kvorum_cli::moment::{self, Moment, Resolver};
+use kvorum_cli::records::record::{ExportLine, Record};
 use kvorum_client::proto::mvcc;
 use kvorum_client::{WatchItem, WatchOptions};
 use serde::Serialize;
@@ -15,7 +16,6 @@ use serde::Serialize;
 use crate::inspect::objects::{self, Stored};
 use crate::range::{RangeArgs, note_folder};
 use crate::{ClientArgs, Output, TIMEOUT, run_client};
-use kvorum_records::record::{ExportLine, Record};
 
 /// Print changes of keys as they happen
 #[derive(Args)]

@@ -7,12 +7,12 @@ use kvorum_cli::failure::Failure;
 use kvorum_cli::moment::format_time;
 use kvorum_client::proto::v1::{ChangesRequest, Version, VersionsRequest};
 use kvorum_client::{Error, Inspect};
-use kvorum_kubernetes::Object;
 
 use super::authors;
 use super::json::{self, with_bytes};
 use super::words::{PREVIEW_BYTES, RESTRICTED, below, is_whole, number, preview};
 use crate::Output;
+use crate::kubernetes::Object;
 
 /// The changes of one revision that a terminal shows.
 const SHOWN_OF_A_REVISION: u64 = 5;

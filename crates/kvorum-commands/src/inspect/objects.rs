@@ -7,12 +7,12 @@ use std::borrow::Cow;
 use std::io::{self, Write};
 
 use kvorum_cli::escape;
-use kvorum_kubernetes::secret::{self, HIDDEN};
-use kvorum_kubernetes::{Change, Object, Opaque};
 use serde_json::Value;
 
 use super::hunks::{self, INDENT};
 use super::words::size;
+use crate::kubernetes::secret::{self, HIDDEN};
+use crate::kubernetes::{Change, Object, Opaque};
 
 /// A value that Kubernetes has written.
 pub enum Stored {

@@ -15,10 +15,10 @@ use kvorum_cli::args::DEFAULT_ENDPOINT;
 use kvorum_cli::failure::{Code, Failure};
 use kvorum_cli::member_settings::{self, InUse};
 use kvorum_client::words::SPEAKS_TLS;
-use kvorum_settings::config::installed::{CONFIG_FILE, CONFIG_VARIABLE, Installation};
 
 use super::LocalMember;
 use crate::commands::context::{self, Line, innermost};
+use crate::settings::config::installed::{CONFIG_FILE, CONFIG_VARIABLE, Installation};
 use crate::{Identity, block_on};
 
 /// The commands that use the member's settings. None of them reads or writes the cluster's keys.

@@ -1,1 +1,1 @@
-../../../kvorum-port/src/authority/fields.rs
+../../../kvorum-api/src/port/authority/fields.rs

@@ -1,1 +1,1 @@
-../../../kvorum-port/src/authority/huffman.rs
+../../../kvorum-api/src/port/authority/huffman.rs

@@ -1,1 +1,1 @@
-../../../kvorum-port/src/authority/mod.rs
+../../../kvorum-api/src/port/authority/mod.rs

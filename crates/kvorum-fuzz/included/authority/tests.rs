@@ -1,1 +1,1 @@
-../../../kvorum-port/src/authority/tests.rs
+../../../kvorum-api/src/port/authority/tests.rs

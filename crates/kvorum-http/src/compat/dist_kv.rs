@@ -14,11 +14,11 @@ use kvorum_api::audit::Subject;
 use kvorum_api::context::Context;
 use kvorum_api::errors::{Cause, RequestError};
 use kvorum_api::member::MemberApi;
+use kvorum_api::port::plain;
 use kvorum_model::{
     Command, Compare, CompareResult, CompareTarget, DeleteRangeRequest, Error, KeyRange, PutRequest, Reply,
     RequestOp, ResponseOp, TxnRequest, TxnResponse,
 };
-use kvorum_port::plain;
 use kvorum_proto::kvorum::v1::JoinRequest;
 use kvorum_proto::{OUTCOME, Outcome};
 use serde_json::Value;

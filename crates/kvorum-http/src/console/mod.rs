@@ -15,8 +15,8 @@ use http::header::{
 use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::Full;
 use kvorum_api::names::member_name;
+use kvorum_api::port::plain;
 use kvorum_api::replica::handle::ReplicaHandle;
-use kvorum_port::plain;
 use kvorum_replica::ReplicaStatus;
 use serde::{Deserialize, Serialize};
 use tonic::body::Body;

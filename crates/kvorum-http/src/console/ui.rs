@@ -18,8 +18,8 @@ use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use kvorum_api::grpc::routes::{Answering, Rest, RoutesBuilder};
-use kvorum_port::http::{HttpLimits, HttpServer, Phase};
-use kvorum_port::plain;
+use kvorum_api::port::http::{HttpLimits, HttpServer, Phase};
+use kvorum_api::port::plain;
 use kvorum_proto::{OUTCOME, Outcome};
 use kvorum_tls::{ClientOptions, ClientTls, HTTP_1, HTTP_2};
 use serde_json::json;
@@ -162,7 +162,7 @@ impl Ui {
         self
     }
 
-    /// Serves on a socket (see [`http::listen`](kvorum_port::http::listen)) until the returned server is dropped.
+    /// Serves on a socket (see [`http::listen`](kvorum_api::port::http::listen)) until the returned server is dropped.
     ///
     /// # Errors
     /// The system has no threads or file descriptors left.

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use kvorum_api::grpc::routes::RoutesBuilder;
+use kvorum_api::port::http::HttpServer;
+use kvorum_api::port::sockets::Socket;
 use kvorum_options::MemberOptions;
-use kvorum_port::http::HttpServer;
-use kvorum_port::sockets::Socket;
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use kvorum_api::grpc::routes::RoutesBuilder;
 use kvorum_api::grpc::service::Service;
+use kvorum_api::port::http::HttpServer;
 use kvorum_options::MemberOptions;
 use kvorum_options::etcd::Serves;
-use kvorum_port::http::HttpServer;
 use kvorum_proto::Outcome;
 use kvorum_proto::kvorum::v1::{
     AdmitRequest, AdmitResponse, FoundRequest, FoundResponse, ResizeRequest, ResizeResponse, SurveyRequest,

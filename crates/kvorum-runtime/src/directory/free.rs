@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use kvorum_api::condition::Condition;
 use kvorum_api::metrics::Metrics;
+use kvorum_api::prometheus::Exposition;
 use kvorum_api::replica::handle::ReplicaHandle;
-use kvorum_metrics::Exposition;
 use kvorum_replica::space::{Disks, Reserve};
 
 use super::space::{SpaceWatch, mebibytes};

@@ -12,6 +12,9 @@ use kvorum_api::member::conditions::Conditions;
 use kvorum_api::member::report::Reporter;
 use kvorum_api::memory::write_budget::WriteBudget;
 use kvorum_api::metrics::{Detail, Metrics};
+use kvorum_api::port::Share;
+use kvorum_api::port::http::{HttpLimits, HttpServer, Phase};
+use kvorum_api::port::sockets::Socket;
 use kvorum_api::replica::handle::{
     HandleOptions, Identity as Shown, ReplicaHandle, ReplicaPort, StoreMetrics, replica_handle,
 };
@@ -22,9 +25,6 @@ use kvorum_mvcc::watch::HubOptions;
 use kvorum_mvcc::{LsmStore, Reader};
 use kvorum_options::MemberOptions;
 use kvorum_options::etcd::{Compaction, WATCH_PROGRESS_MIN};
-use kvorum_port::Share;
-use kvorum_port::http::{HttpLimits, HttpServer, Phase};
-use kvorum_port::sockets::Socket;
 use kvorum_proto::Reason;
 use kvorum_proto::kvorum::v1::Adoption;
 use kvorum_replica::discovery::Wanted;

@@ -397,7 +397,10 @@ mod tests {
 
     #[test]
     fn the_refusal_of_plaintext_is_recognized() {
-        assert_eq!(Reason::of_text(kvorum_port::REFUSAL), Some(Reason::TlsNeeded));
+        assert_eq!(
+            Reason::of_text(kvorum_api::port::REFUSAL),
+            Some(Reason::TlsNeeded)
+        );
     }
 
     #[tokio::test]

@@ -12,9 +12,9 @@ use kvorum_api::member::delegation;
 use kvorum_api::member::report::Reporter;
 use kvorum_api::memory::write_budget::WriteBudget;
 use kvorum_api::metrics::Metrics;
+use kvorum_api::port::http::Phase;
 use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_api::replica::pending::Pending;
-use kvorum_port::http::Phase;
 use kvorum_proto::kvorum::v1::{
     self as wire, Frame, IntroduceRequest, IntroduceResponse, JoinResponse, PeerChangeRequest,
     PeerChangeResponse, PeerJoinRequest, PeerReportRequest, PeerReportResponse, PeerWriteRequest,

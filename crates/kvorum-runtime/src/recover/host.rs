@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use kvorum_api::audit::Audit;
 use kvorum_api::grpc::routes::RoutesBuilder;
+use kvorum_api::port::http::HttpServer;
 use kvorum_options::MemberOptions;
-use kvorum_port::http::HttpServer;
 use kvorum_wal::disk::{Disk, LockError, RealDisk, RealLock};
 use tokio::runtime::Runtime;
 

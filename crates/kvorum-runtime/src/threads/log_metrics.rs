@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use kvorum_api::metrics::{Exposition, Histogram, Metrics};
-use kvorum_metrics::Bounds;
+use kvorum_api::prometheus::Bounds;
 use kvorum_raft::Persist;
 use kvorum_wal::Stats;
 

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use http::{HeaderMap, Request};
 use http_body_util::{BodyExt, Full};
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use kvorum_api::port::http::{HttpLimits, listen};
 use kvorum_options::Address;
-use kvorum_port::http::{HttpLimits, listen};
 use kvorum_proto::etcdserverpb::kv_client::KvClient;
 
 use crate::etcd_kv::{get, put};

@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
-use kvorum_port::HttpLimits;
+use kvorum_api::port::HttpLimits;
+use kvorum_proto::etcdserverpb::kv_client::KvClient;
 use kvorum_proto::etcdserverpb::lease_client::LeaseClient;
+use kvorum_proto::etcdserverpb::watch_client::WatchClient;
 use kvorum_proto::etcdserverpb::watch_request::RequestUnion;
-use kvorum_proto::etcdserverpb::{self as pb, kv_client::KvClient, watch_client::WatchClient};
+use kvorum_proto::etcdserverpb::{self as pb};
 use tokio_stream::StreamExt;
 use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};

@@ -22,6 +22,7 @@ use kvorum_api::member::standby::AskSource;
 use kvorum_api::memory::budget::Budget;
 use kvorum_api::memory::write_budget::WriteBudget;
 use kvorum_api::metrics::Metrics;
+use kvorum_api::port::http::{HttpLimits, HttpServer, Phase, listen};
 use kvorum_api::replica::handle::{
     HandleOptions, Identity, ReplicaHandle, ReplicaPort, StoreMetrics, replica_handle,
 };
@@ -33,7 +34,6 @@ use kvorum_mvcc::watch::HubOptions;
 use kvorum_mvcc::{ApplyEntry, ClusterState, Founding, MemStore, Payload, StateMachine};
 use kvorum_options::etcd::Serves;
 use kvorum_options::{Address, AuthOptions, BCRYPT_COST_MIN, CompatOptions, MemberOptions};
-use kvorum_port::http::{HttpLimits, HttpServer, Phase, listen};
 use kvorum_proto::kvorum::v1::{
     JoinRequest, JoinResponse, PeerChangeRequest, PeerChangeResponse, PeerReportRequest, PeerReportResponse,
     PeerWriteRequest, PeerWriteResponse,

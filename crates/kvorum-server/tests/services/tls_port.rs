@@ -8,9 +8,9 @@ use std::time::Duration;
 use http::Response;
 use hyper::service::service_fn;
 use kvorum_api::grpc::routes::Routes;
+use kvorum_api::port::http::{HttpLimits, HttpServer, Phase, listen};
+use kvorum_api::port::sockets::Socket;
 use kvorum_options::Address;
-use kvorum_port::http::{HttpLimits, HttpServer, Phase, listen};
-use kvorum_port::sockets::Socket;
 use kvorum_tls::{ServerOptions, ServerTls};
 use tonic::body::Body;
 

@@ -206,7 +206,7 @@ pub fn own_program() -> Result<Command, Failure> {
         .map_err(|error| Failure::error(format!("cannot find this binary: {}", failure::os(&error))))?;
     let mut command = Command::new(program);
     for (name, _) in std::env::vars_os() {
-        if kvorum_settings::start::is_ours(&name.to_string_lossy()) {
+        if kvorum_commands::settings::start::is_ours(&name.to_string_lossy()) {
             command.env_remove(name);
         }
     }

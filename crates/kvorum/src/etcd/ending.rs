@@ -5,9 +5,9 @@
 use std::io::ErrorKind;
 use std::path::Path;
 
+use kvorum_commands::settings::config::LogFormat;
 use kvorum_runtime::{ServeError, StartError, has_data};
 use kvorum_server::MemberOptions;
-use kvorum_settings::config::LogFormat;
 
 /// Scripts keep notes in the data directory, such as the ID of the member. A larger file may be a snapshot.
 const NOTE_BYTES_MAX: u64 = 128;

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use kvorum_cli::failure::{self, Failure};
 use kvorum_cli::output::{self, Notice, Queue, Stream, Target};
-use kvorum_settings::config::{LogFormat, LogOptions, LogOutput};
+use kvorum_commands::settings::config::{LogFormat, LogOptions, LogOutput};
 use serde_json::{Map, Value};
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Metadata, Subscriber};
@@ -253,8 +253,9 @@ impl Visit for Fields {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use super::*;
     use std::time::{Duration, Instant};
+
+    use super::*;
 
     fn written(run: impl FnOnce()) -> Vec<String> {
         let dir = tempfile::tempdir().unwrap();

@@ -19,10 +19,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use fastrand::Rng;
-use kvorum_check::timeline::{Read, Step};
-use kvorum_check::{KeyRange, compare_digests};
 use kvorum_client::proto::etcd;
 use kvorum_client::{WatchItem, WatchOptions, prefix_range};
+use kvorum_testkit::check::timeline::{Read, Step};
+use kvorum_testkit::check::{KeyRange, compare_digests};
 use rustix::process::Signal;
 use tokio::task::{JoinSet, spawn_local};
 use tokio::time::sleep;

@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use kvorum_check::digest::compare_digests;
-use kvorum_check::history::Outcome;
-use kvorum_check::{Evidence, FinalState, History, Kv, Op};
+use kvorum_testkit::check::digest::compare_digests;
+use kvorum_testkit::check::history::Outcome;
+use kvorum_testkit::check::{Evidence, FinalState, History, Kv, Op};
 
 use crate::cluster::Cluster;
 use crate::load::{Load, to_kv, with_local_tasks};

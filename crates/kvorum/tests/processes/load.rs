@@ -3,9 +3,9 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
-use kvorum_check::{Guard, History, Kv, Op, OpId, Outcome, Pair, Reply};
 use kvorum_client::proto::{etcd, mvcc};
 use kvorum_client::{Client, Error};
+use kvorum_testkit::check::{Guard, History, Kv, Op, OpId, Outcome, Pair, Reply};
 use tokio::task::{JoinSet, LocalSet};
 
 use crate::cluster::{Cluster, PATIENCE, client};

@@ -8,9 +8,9 @@ use std::io::Write;
 use bytes::Bytes;
 use kvorum_cli::escape;
 use kvorum_cli::failure::Failure;
+use kvorum_cli::records::folder::{Change, Plan};
 use kvorum_cli::text::{BYTE_ORDER_MARK, is_utf16};
 use kvorum_client::proto::v1::Version;
-use kvorum_records::folder::{Change, Plan};
 use serde_json::{Value, json};
 
 use super::writer::PlanWriter;

@@ -4,10 +4,10 @@
 
 use kvorum_cli::escape;
 use kvorum_cli::failure::Failure;
+use kvorum_cli::records::folder::Change;
+use kvorum_cli::records::rehearsal::Rehearsal;
 use kvorum_client::{Client, Condition, ErrorKind, Op, Txn};
 use kvorum_model::limits::TXN_OPS_MAX;
-use kvorum_records::folder::Change;
-use kvorum_records::rehearsal::Rehearsal;
 
 use crate::inspect::words::{count, size};
 use crate::one_transaction::{self, RAISE_LIMITS};

@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::progress::Steps;
+use kvorum_cli::records::record::revision;
 use kvorum_client::proto::etcd::{DeleteRangeRequest, RangeRequest};
 use kvorum_client::{Client, Error, ErrorKind};
 
 use crate::inspect::words::count;
-use kvorum_records::record::revision;
 
 /// The first portion has this many keys. The number doubles after each success, and is halved after each refusal.
 const FIRST_KEYS: usize = 1024;

@@ -9,13 +9,13 @@ use kvorum_cli::moment::format_time;
 use kvorum_client::proto::mvcc::Event;
 use kvorum_client::proto::mvcc::event::EventType;
 use kvorum_client::proto::v1::Version;
-use kvorum_kubernetes::Object;
 use serde_json::{Map, Value};
 
 use crate::Output;
 use crate::commands::watch::to_json;
 use crate::inspect::authors;
 use crate::inspect::objects::{self, Stored};
+use crate::kubernetes::Object;
 
 /// What a line has beside the revision, the type of the event, and the value.
 pub(super) struct Columns {

@@ -12,10 +12,10 @@ use kvorum_api::member::site::UNKNOWN_BRANCH;
 use kvorum_cli::escape;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::new_file::NewFile;
+use kvorum_cli::records::leased::LeaseFilter;
+use kvorum_cli::records::record::ExportLine;
 use kvorum_client::proto::v1::{ChangesRequest, SiteRole, SiteStatus};
 use kvorum_client::{Client, prefix_range};
-use kvorum_records::leased::LeaseFilter;
-use kvorum_records::record::ExportLine;
 use serde_json::json;
 
 use crate::inspect::words::count;

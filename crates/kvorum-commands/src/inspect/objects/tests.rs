@@ -8,7 +8,7 @@ use crate::inspect::words::preview;
 
 /// Reads a value that a real API server stored.
 fn real(name: &str) -> Vec<u8> {
-    let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../kvorum-kubernetes/testdata");
+    let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata");
     std::fs::read(format!("{directory}/{name}")).unwrap()
 }
 

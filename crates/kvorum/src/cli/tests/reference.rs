@@ -5,7 +5,7 @@ use std::path::Path;
 
 use clap::{Arg, Args, Command};
 use kvorum_cli::{failure, moment};
-use kvorum_settings::config::Flags;
+use kvorum_commands::settings::config::Flags;
 
 use crate::cli::commands;
 use crate::command::GROUPS;

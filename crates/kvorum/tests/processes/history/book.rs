@@ -4,8 +4,8 @@
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 
-use kvorum_check::timeline::{Call, Found, Hold, Timeline};
-use kvorum_check::{Event, History, KeyRange, Kv, Limits, Watcher, linear};
+use kvorum_testkit::check::timeline::{Call, Found, Hold, Timeline};
+use kvorum_testkit::check::{Event, History, KeyRange, Kv, Limits, Watcher, linear};
 
 /// An answer that names the leader of an election.
 pub struct Leader {

@@ -4,10 +4,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use kvorum_check::timeline::{Found, Read};
-use kvorum_check::{Event, KeyRange};
 use kvorum_client::proto::etcd;
-use kvorum_client::proto::v1::{self, undo_step::Verdict};
+use kvorum_client::proto::v1::undo_step::Verdict;
+use kvorum_client::proto::v1::{self};
+use kvorum_testkit::check::timeline::{Found, Read};
+use kvorum_testkit::check::{Event, KeyRange};
 use prost::Message;
 
 use super::keys::reading;

@@ -1,12 +1,14 @@
 //! Clients of etcd's KV service: puts, range deletes, transactions and lists, with all options that change the records.
 
 use bytes::Bytes;
-use kvorum_check::timeline::{Call, Found, Read, Step};
-use kvorum_check::{Event, Guard, KeyRange};
 use kvorum_client::Error;
-use kvorum_client::proto::etcd::{self, request_op::Request, response_op::Response};
+use kvorum_client::proto::etcd::request_op::Request;
+use kvorum_client::proto::etcd::response_op::Response;
+use kvorum_client::proto::etcd::{self};
 use kvorum_client::proto::v1;
 use kvorum_proto::Outcome;
+use kvorum_testkit::check::timeline::{Call, Found, Read, Step};
+use kvorum_testkit::check::{Event, Guard, KeyRange};
 use tonic::Status;
 
 use super::methods::{self, COMPACT, DELETE_RANGE, EXPORT, PUT, RANGE, RANGE_STREAM, TXN};

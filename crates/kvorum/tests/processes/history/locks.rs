@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_check::timeline::{Hold, Read};
 use kvorum_client::proto::election::{self, LeaderKey, LeaderRequest, LeaderResponse};
 use kvorum_client::proto::{etcd, lock};
+use kvorum_testkit::check::timeline::{Hold, Read};
 use tokio::time::{sleep, timeout};
 
 use super::book::Leader;
@@ -42,7 +42,7 @@ impl Candidate {
         self.name.ends_with("election")
     }
 
-    fn queue(self) -> kvorum_check::KeyRange {
+    fn queue(self) -> kvorum_testkit::check::KeyRange {
         steps::prefix(&format!("{}/", self.name))
     }
 }

@@ -2,9 +2,9 @@
 //! linearizability checker judges these keys by times and values alone.
 
 use bytes::Bytes;
-use kvorum_check::timeline::{Call, Read, Step};
-use kvorum_check::{Guard, KeyRange, Kv, Op, Outcome, Reply};
 use kvorum_proto::{kv, kv_pb};
+use kvorum_testkit::check::timeline::{Call, Read, Step};
+use kvorum_testkit::check::{Guard, KeyRange, Kv, Op, Outcome, Reply};
 use serde_json::{Value, json};
 use tonic::{Code, Status};
 

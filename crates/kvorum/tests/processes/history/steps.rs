@@ -1,11 +1,13 @@
 //! Converts the checker's steps to etcd's requests, and etcd's answers to the checker's results.
 
 use bytes::Bytes;
-use kvorum_check::timeline::{Call, Found, Read, Step};
-use kvorum_check::{Event, Guard, KeyRange, Kv};
 use kvorum_client::proto::etcd::compare::{CompareTarget, TargetUnion};
-use kvorum_client::proto::etcd::{self, request_op::Request, response_op::Response};
+use kvorum_client::proto::etcd::request_op::Request;
+use kvorum_client::proto::etcd::response_op::Response;
+use kvorum_client::proto::etcd::{self};
 use kvorum_client::proto::mvcc;
+use kvorum_testkit::check::timeline::{Call, Found, Read, Step};
+use kvorum_testkit::check::{Event, Guard, KeyRange, Kv};
 
 use crate::load::to_kv;
 

@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_check::timeline::{Call, Found, Read, Step};
-use kvorum_check::{KeyRange, Kv, Received, Watcher};
-use kvorum_client::proto::etcd::{self, response_op::Response, watch_request::RequestUnion};
+use kvorum_client::proto::etcd::response_op::Response;
+use kvorum_client::proto::etcd::watch_request::RequestUnion;
+use kvorum_client::proto::etcd::{self};
 use kvorum_client::proto::mvcc;
 use kvorum_mvcc::MemStore;
+use kvorum_testkit::check::timeline::{Call, Found, Read, Step};
+use kvorum_testkit::check::{KeyRange, Kv, Received, Watcher};
 use tokio::time::{sleep, timeout};
 
 use super::keys::reading;

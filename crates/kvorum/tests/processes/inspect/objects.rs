@@ -5,8 +5,8 @@ use crate::terminal::Terminal;
 
 const KEY: &str = "/registry/secrets/shop/db";
 const VERSIONS: [&[u8]; 2] = [
-    include_bytes!("../../../../kvorum-kubernetes/testdata/secret-1"),
-    include_bytes!("../../../../kvorum-kubernetes/testdata/secret-2"),
+    include_bytes!("../../../../kvorum-commands/testdata/secret-1"),
+    include_bytes!("../../../../kvorum-commands/testdata/secret-2"),
 ];
 
 async fn on_terminal(shell: &Shell, line: &str) -> String {

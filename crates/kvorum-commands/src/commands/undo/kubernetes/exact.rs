@@ -5,12 +5,12 @@ use kvorum_cli::failure::Failure;
 use kvorum_client::Client;
 use kvorum_client::proto::v1::undo_step::Verdict;
 use kvorum_client::proto::v1::{UndoRequest, UndoStep};
-use kvorum_kubernetes::Opaque;
 
 use super::object::Metadata;
 use super::source;
 use crate::commands::undo::UndoArgs;
 use crate::inspect::words::existing;
+use crate::kubernetes::Opaque;
 
 /// Whether all changes of a conflict belong to one deletion by Kubernetes. If another `--since` would serve the user better, this
 /// says so on standard error. `step` must have whole values.

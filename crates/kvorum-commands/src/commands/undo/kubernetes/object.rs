@@ -1,8 +1,9 @@
 //! The fields of stored objects that an undo depends on. An encrypted or compressed value is *opaque*: it shows none of them.
 
-use kvorum_kubernetes::Object;
 use serde::Deserialize;
 use serde_json::Value;
+
+use crate::kubernetes::Object;
 
 /// The status that `helm uninstall` gives a release before it deletes any object.
 pub const UNINSTALLING: &str = "uninstalling";

@@ -12,6 +12,7 @@ use std::time::Duration;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use kvorum_cli::failure::Failure;
 use kvorum_cli::progress::Steps;
+use kvorum_cli::records::record::revision;
 use kvorum_client::proto::etcd::compare::{CompareTarget, TargetUnion};
 use kvorum_client::proto::etcd::request_op::Request;
 use kvorum_client::proto::etcd::{Compare, PutRequest};
@@ -23,7 +24,6 @@ use super::object;
 use super::order::Wave;
 use super::plan::{Plan, PlannedObject};
 use crate::one_transaction;
-use kvorum_records::record::revision;
 
 /// The time that controllers get to see a wave, before the next wave or the final check.
 const WAVE_PAUSE: Duration = Duration::from_secs(2);

@@ -1,0 +1,178 @@
+//! A connection whose first bytes were read to detect HTTP/2. They are replayed to the HTTP server.
+
+use std::convert::Infallible;
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout_at};
+
+use crate::port::authority::AuthorityFilter;
+use crate::port::connections::Activity;
+use crate::port::sockets::Connection;
+use crate::port::traffic::Traffic;
+
+/// The connection preface of HTTP/2 (RFC 9113, 3.4).
+const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+
+/// A stream that first replays the bytes that were read to detect the HTTP version.
+pub(super) struct SniffedStream {
+    head: [u8; PREFACE.len()],
+    /// Number of bytes in `head`.
+    filled: usize,
+    /// Number of bytes of `head` that the HTTP server has read.
+    taken: usize,
+    /// Removes invalid `:authority` headers. Set for HTTP/2 only.
+    pub(super) authority: Option<Box<AuthorityFilter>>,
+    stream: Connection,
+    /// Counts the transferred bytes. Set for HTTP/2 only.
+    pub(super) traffic: Option<Arc<Traffic>>,
+    /// Records when the first byte of each request header arrives, and each write. Set for HTTP/1 only.
+    pub(super) headers: Option<Arc<Activity>>,
+    /// Dropped with the stream, to signal that the stream was closed.
+    pub(super) open: Option<oneshot::Sender<Infallible>>,
+}
+
+impl SniffedStream {
+    /// Reads enough bytes to detect the HTTP version. Returns the stream, and `true` for HTTP/2.
+    ///
+    /// The first byte has no timeout, because connection pools open connections in advance. The rest of the HTTP/2
+    /// preface must arrive within `at_most`.
+    pub(super) async fn first_bytes(
+        stream: Connection,
+        at_most: Duration,
+    ) -> io::Result<(SniffedStream, bool)> {
+        let mut sniffed = SniffedStream {
+            head: [0; PREFACE.len()],
+            filled: 0,
+            taken: 0,
+            authority: None,
+            stream,
+            traffic: None,
+            headers: None,
+            open: None,
+        };
+        let mut deadline = None;
+        loop {
+            let read = sniffed.stream.read(&mut sniffed.head[sniffed.filled..]);
+            let read = match deadline {
+                None => read.await?,
+                Some(deadline) => timeout_at(deadline, read).await??,
+            };
+            deadline.get_or_insert_with(|| Instant::now() + at_most);
+            if read == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            sniffed.filled += read;
+            if sniffed.head[..sniffed.filled] != PREFACE[..sniffed.filled] {
+                return Ok((sniffed, false));
+            }
+            if sniffed.filled == PREFACE.len() {
+                return Ok((sniffed, true));
+            }
+        }
+    }
+
+    fn note_sent(&self, written: &Poll<io::Result<usize>>) {
+        if let (Some(traffic), Poll::Ready(Ok(bytes))) = (&self.traffic, written) {
+            traffic.note_sent(*bytes);
+        }
+        if let (Some(activity), Poll::Ready(Ok(_))) = (&self.headers, written) {
+            activity.note_write();
+        }
+    }
+}
+
+/// Reads from the client and counts the bytes.
+fn receive(
+    stream: &mut Connection,
+    traffic: &Option<Arc<Traffic>>,
+    context: &mut Context<'_>,
+    buffer: &mut ReadBuf<'_>,
+) -> Poll<io::Result<()>> {
+    let before = buffer.filled().len();
+    let read = Pin::new(stream).poll_read(context, buffer);
+    if let Some(traffic) = traffic {
+        traffic.note_received(buffer.filled().len() - before);
+    }
+    read
+}
+
+impl AsyncRead for SniffedStream {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let sniffed = &mut *self;
+        if sniffed.taken < sniffed.filled {
+            let count = buffer.remaining().min(sniffed.filled - sniffed.taken);
+            buffer.put_slice(&sniffed.head[sniffed.taken..sniffed.taken + count]);
+            sniffed.taken += count;
+            return Poll::Ready(Ok(()));
+        }
+        while let Some(filter) = &mut sniffed.authority {
+            if let Some(filtered) = filter.read(buffer.remaining()) {
+                buffer.put_slice(&filtered);
+                return Poll::Ready(Ok(()));
+            }
+            if filter.is_broken() {
+                return Poll::Ready(Err(io::ErrorKind::InvalidData.into()));
+            }
+            let before = buffer.filled().len();
+            ready!(receive(&mut sniffed.stream, &sniffed.traffic, context, buffer))?;
+            let has_ended = buffer.filled().len() == before;
+            let unchanged = filter.take_in(&buffer.filled()[before..]);
+            buffer.set_filled(before + unchanged);
+            if unchanged > 0 || has_ended {
+                return Poll::Ready(Ok(()));
+            }
+        }
+        let before = buffer.filled().len();
+        let read = receive(&mut sniffed.stream, &sniffed.traffic, context, buffer);
+        if let Some(activity) = &sniffed.headers
+            && buffer.filled().len() > before
+        {
+            activity.note_bytes();
+        }
+        read
+    }
+}
+
+impl AsyncWrite for SniffedStream {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let written = Pin::new(&mut self.stream).poll_write(context, bytes);
+        self.note_sent(&written);
+        written
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let written = Pin::new(&mut self.stream).poll_write_vectored(context, slices);
+        self.note_sent(&written);
+        written
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}
