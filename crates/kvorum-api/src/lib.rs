@@ -12,6 +12,7 @@ pub mod answering;
 pub mod audit;
 pub mod auth;
 mod blocking;
+pub mod clock;
 pub mod condition;
 pub mod context;
 pub mod errors;
@@ -40,6 +41,7 @@ mod tests {
         "port",
         "blocking",
         "mutex",
+        "clock",
         "time",
         "names",
         "versions",

@@ -183,7 +183,7 @@ async fn carry_out(line: &Line) -> Result<(), Failed> {
 }
 
 fn version(program: &str) -> Result<(), Failed> {
-    let version = kvorum_runtime::ETCD_VERSION;
+    let version = kvorum_options::etcd::ETCD_VERSION;
     let api = version
         .rsplit_once('.')
         .map_or(version, |(major_minor, _)| major_minor);

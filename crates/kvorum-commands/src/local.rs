@@ -60,7 +60,8 @@ impl LocalMember {
         kvorum_backup::use_member_environment(&settings.options.backup.to, settings.environment, ENV_FILE);
         let mut options = settings.options;
         if let Some(former) = &settings.former_data_dir {
-            options.data_dir = kvorum_runtime::find_data_dir(&options, former).map_err(Failure::error)?;
+            options.data_dir =
+                kvorum_datadir::placement::find_data_dir(&options, former).map_err(Failure::error)?;
         }
         Ok(LocalMember { options })
     }

@@ -34,9 +34,6 @@ mod hpack;
 #[path = "../included/http2.rs"]
 mod http2;
 #[allow(dead_code)]
-#[path = "../included/identity.rs"]
-pub(crate) mod identity;
-#[allow(dead_code)]
 #[path = "../included/message.rs"]
 mod message;
 #[allow(dead_code)]
@@ -45,11 +42,6 @@ mod refusals;
 #[allow(dead_code)]
 #[path = "../included/replica.rs"]
 mod replica;
-
-/// Where the included files look for each other.
-mod directory {
-    pub(crate) use crate::identity;
-}
 
 /// A parser under test.
 pub struct Target {

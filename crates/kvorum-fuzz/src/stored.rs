@@ -8,6 +8,7 @@ use std::sync::LazyLock;
 
 use bytes::Bytes;
 use crc32c::{crc32c, crc32c_append};
+use kvorum_datadir::identity::Identity;
 use kvorum_model::{
     AgreedSources, ClusterSize, Command, CommandLimits, Error, KeyRange, LogEntry, RangeRequest, Reply,
     Secret, Setting,
@@ -21,7 +22,6 @@ use kvorum_wal::{Base, Entry, HardState, SimDisk, Wal, Write};
 use sha2::{Digest, Sha256};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::identity::Identity;
 use crate::{Target, split};
 
 pub(crate) const TARGETS: &[Target] = &[
@@ -317,8 +317,8 @@ fn snapshot_file_examples() -> Vec<Vec<u8>> {
 
 /// The framing of a backup, with the checksums of the input.
 fn snapshot_file(mut input: &[u8]) -> bool {
-    kvorum_runtime::restore::inspect(
-        kvorum_runtime::restore::Source::Stream(&mut input),
+    kvorum_lifecycle::restore::inspect(
+        kvorum_lifecycle::restore::Source::Stream(&mut input),
         &mut |_, _, _| {},
     )
     .is_ok()

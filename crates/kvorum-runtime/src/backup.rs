@@ -16,6 +16,11 @@ use kvorum_backup::{
     ForeignBackup, Frames, Key, Lineage, Location, Mark, Member, Membership, Options, Point, Standing,
     Status, Writer,
 };
+use kvorum_datadir::log_disk::LogDisk;
+use kvorum_datadir::recovery::history::{History, Surplus};
+use kvorum_datadir::recovery::journal::recovery_of;
+use kvorum_datadir::space::SpaceWatch;
+use kvorum_datadir::{StartError, notes, placement};
 use kvorum_model::{Command, LogEntry};
 use kvorum_mvcc::follow::preview;
 use kvorum_mvcc::{LsmStore, ReadView, Reader, StoreError, TermMark};
@@ -26,15 +31,9 @@ use kvorum_replica::LogReader;
 use kvorum_replica::discovery::Size;
 use tokio::runtime::Handle;
 
-use crate::directory::log_disk::LogDisk;
-use crate::directory::space::SpaceWatch;
-use crate::directory::{notes, placement};
-use crate::ending::StartError;
 use crate::inbox::{Notice, NoticeSender};
 use crate::peers::PeerNet;
 use crate::peers::bulletins::Bulletins;
-use crate::succession::history::{History, Surplus};
-use crate::succession::journal::recovery_of;
 
 /// From this feature level on, all members exchange bulletins.
 const BULLETINS_LEVEL: u32 = 7;
@@ -44,7 +43,7 @@ const FINISH_TIMEOUT: Duration = Duration::from_secs(5);
 const LAST_BARRIER_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Checks the settings and reads the key. A location that does not answer, or is not trusted, is no reason not to start.
-pub(crate) fn configure(member: &MemberOptions) -> Result<Option<Options>, StartError> {
+pub fn configure(member: &MemberOptions) -> Result<Option<Options>, StartError> {
     let options = &member.backup;
     options.validate().map_err(StartError::other)?;
     if options.to.is_empty() {
@@ -211,7 +210,7 @@ impl Backed {
 }
 
 /// The point of a view. Before the leader has written its clock, it has the present time.
-pub(crate) fn point_of(view: &ReadView<LsmStore>) -> Result<Point, StoreError> {
+pub fn point_of(view: &ReadView<LsmStore>) -> Result<Point, StoreError> {
     let mut point = Point::default();
     (point.index, point.revision, point.digest) = (view.applied().1, view.revision(), view.digest());
     let wall_ms = view
@@ -222,7 +221,7 @@ pub(crate) fn point_of(view: &ReadView<LsmStore>) -> Result<Point, StoreError> {
 }
 
 /// `None` for Raft's own entries, and for a malformed one, which the applier reports.
-pub(crate) fn command_of(entry: &Entry) -> Option<Command> {
+pub fn command_of(entry: &Entry) -> Option<Command> {
     match entry.kind {
         EntryKind::Command => Some(LogEntry::decode(entry.data.clone()).ok()?.command),
         EntryKind::Config | EntryKind::Noop => None,

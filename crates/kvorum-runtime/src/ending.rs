@@ -1,103 +1,12 @@
-//! The reasons why a member fails to start or stops.
+//! The reasons why a member ends.
 
 use std::fmt;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use kvorum_api::port::BindError;
-use kvorum_options::{Key, MemberOptions, Spelling};
+use kvorum_datadir::StartError;
+use kvorum_options::{Key, Spelling};
 use tokio::sync::watch;
-
-/// The reason why a member failed to start. Each message is one line.
-#[derive(Debug)]
-pub enum StartError {
-    /// The directory cannot be used.
-    Directory {
-        /// The directory.
-        dir: PathBuf,
-        /// The cause and a suggested fix.
-        why: String,
-    },
-    /// Another process uses the directory.
-    InUse {
-        /// The directory.
-        dir: PathBuf,
-        /// The ID of the process that has locked the directory.
-        pid: u32,
-    },
-    /// The disk is full.
-    NoSpace {
-        /// The directory.
-        dir: PathBuf,
-        /// The number of bytes that must be free.
-        bytes: u64,
-    },
-    /// The peers refuse this member, or none of them answers.
-    Refused(String),
-    /// No member accepted the join request in time.
-    NotJoined {
-        /// The last address that the request was sent to.
-        through: String,
-        /// How long the member tried.
-        seconds: f64,
-        /// The last error.
-        last: String,
-    },
-    /// The member was asked to stop before it started.
-    Stopped,
-    /// Any other reason.
-    Other(String),
-}
-
-impl StartError {
-    /// The message, with the settings in this spelling.
-    pub fn spelled(&self, spelling: &Spelling) -> String {
-        match self {
-            StartError::Directory { dir, why } => format!("data directory {}: {why}", dir.display()),
-            StartError::InUse { dir, pid } => format!(
-                "data directory {} is in use by process {pid}: stop it, or use another {}",
-                dir.display(),
-                spelling.flag(Key::DataDir)
-            ),
-            StartError::NoSpace { dir, bytes } => format!(
-                "not enough space in {}: this member needs {} MiB free to start; free up space, or choose another {}, \
-                 then start it again",
-                dir.display(),
-                bytes.div_ceil(1 << 20),
-                spelling.flag(Key::DataDir)
-            ),
-            StartError::Refused(why) => format!("cannot join the cluster: {why}"),
-            StartError::NotJoined {
-                through,
-                seconds,
-                last,
-            } => format!(
-                "could not join through {through} within {seconds} s: {last}; check that {} names a running member, \
-                 and that the cluster has a quorum",
-                spelling.flag(Key::JoinThrough)
-            ),
-            StartError::Stopped => "stopped before it joined the cluster".to_owned(),
-            StartError::Other(why) => why.clone(),
-        }
-    }
-
-    pub(crate) fn directory(options: &MemberOptions, why: String) -> Self {
-        let dir = options.data_dir.clone();
-        StartError::Directory { dir, why }
-    }
-
-    pub(crate) fn other(error: impl fmt::Display) -> Self {
-        StartError::Other(error.to_string())
-    }
-}
-
-impl fmt::Display for StartError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.spelled(&Spelling::Kvorum))
-    }
-}
-
-impl std::error::Error for StartError {}
 
 /// Why a member did not start, or ended.
 #[derive(Debug)]
@@ -170,21 +79,21 @@ pub(crate) type OnEnd = Arc<dyn Fn(End) + Send + Sync>;
 
 /// The way back to waiting: the member stops, and its process starts anew. Only a new process is sure to hold none of the old files.
 #[derive(Clone, Default)]
-pub(crate) struct Restart(watch::Sender<Option<String>>);
+pub struct Restart(watch::Sender<Option<String>>);
 
 impl Restart {
-    pub(crate) fn request(&self, why: &str) {
+    pub fn request(&self, why: &str) {
         tracing::warn!("restarting: {why}");
         self.0.send_replace(Some(why.to_owned()));
     }
 
-    pub(crate) async fn requested(&self) {
+    pub async fn requested(&self) {
         // This holds a sender, so the channel stays open.
         let _ = self.0.subscribe().wait_for(Option::is_some).await;
     }
 
     /// Why the restart was requested, if it was.
-    pub(crate) fn reason(&self) -> Option<String> {
+    pub fn reason(&self) -> Option<String> {
         self.0.borrow().clone()
     }
 }

@@ -4,9 +4,6 @@ use std::sync::Arc;
 
 use kvorum_replica::{DiskRoom, Input};
 
-/// Passes an input to the replica.
-pub type InputSender = Arc<dyn Fn(Input) + Send + Sync>;
-
 /// What the replica's mailbox carries beside the requests of clients: an input, or a fact that has no effects by itself.
 #[derive(Debug)]
 #[allow(clippy::large_enum_variant)] // Nearly all notices are inputs; a box would cost each of them an allocation.

@@ -20,23 +20,23 @@ use crate::ending::ServeError;
 use crate::peers::dial::{Calls, PlaintextPeers};
 
 /// The bound sockets.
-pub(crate) struct Listeners {
+pub struct Listeners {
     /// Sockets for clients, in the configured order. Sockets for `listen_client_optional` come last. An optional
     /// address that could not be bound is omitted.
-    pub(crate) clients: Vec<ClientListener>,
+    pub clients: Vec<ClientListener>,
     /// Sockets for peers. Empty if peers share a socket with clients.
-    pub(crate) peers: Vec<Socket>,
+    pub peers: Vec<Socket>,
     peer_tls: Option<Arc<PeerTls>>,
     plaintext_peers: Arc<PlaintextPeers>,
 }
 
 /// One socket for clients.
-pub(crate) struct ClientListener {
-    pub(crate) socket: Socket,
+pub struct ClientListener {
+    pub socket: Socket,
     /// The APIs that this socket serves.
-    pub(crate) serves: Serves,
+    pub serves: Serves,
     /// Whether this socket also serves peers.
-    pub(crate) is_shared: bool,
+    pub is_shared: bool,
 }
 
 /// Binds an address that is from `setting`.
@@ -50,7 +50,7 @@ impl Listeners {
     /// # Errors
     /// The TLS files cannot be loaded, or a required address cannot be bound. An address in `listen_client_optional`
     /// that cannot be bound is skipped with a warning.
-    pub(crate) fn open(options: &MemberOptions) -> Result<Listeners, ServeError> {
+    pub fn open(options: &MemberOptions) -> Result<Listeners, ServeError> {
         let clients = Self::open_clients(options)?;
         let peer_tls = certificates::of_peers(options).map_err(ServeError::Listen)?;
         let of_ports = peer_tls.as_ref().filter(|_| options.peer_tls.is_on());
@@ -70,7 +70,7 @@ impl Listeners {
     }
 
     /// The client URLs, with the ports that the system has chosen in the place of port 0.
-    pub(crate) fn client_urls(&self, options: &MemberOptions) -> Vec<String> {
+    pub fn client_urls(&self, options: &MemberOptions) -> Vec<String> {
         let mut bound = options.clone();
         for (address, client) in bound.network.listen_client.iter_mut().zip(&self.clients) {
             if let Socket::Tcp(listener) | Socket::Tls(listener, _) = &client.socket
@@ -83,7 +83,7 @@ impl Listeners {
     }
 
     /// Logs a warning if other machines can reach ports without encryption or authentication.
-    pub(crate) fn warn_of_exposure(options: &MemberOptions) {
+    pub fn warn_of_exposure(options: &MemberOptions) {
         let is_open = |address: &Address| !address.is_loopback();
         if options.takes_plaintext() {
             tracing::warn!(
@@ -124,12 +124,12 @@ impl Listeners {
     }
 
     /// Creates the client for calls to other members.
-    pub(crate) fn calls(&self, options: &MemberOptions) -> Calls {
+    pub fn calls(&self, options: &MemberOptions) -> Calls {
         Calls::new(options, self.peer_tls.clone(), self.plaintext_peers.clone())
     }
 
     /// Creates that client for a command that runs beside the member.
-    pub(crate) fn calls_without_ports(options: &MemberOptions) -> Result<Calls, String> {
+    pub fn calls_without_ports(options: &MemberOptions) -> Result<Calls, String> {
         Ok(Calls::new(
             options,
             certificates::of_peers(options)?,
@@ -138,7 +138,7 @@ impl Listeners {
     }
 
     /// Duplicates the socket that serves peers, so that a temporary server can use it during startup.
-    pub(crate) fn peer_socket(&self) -> std::io::Result<Socket> {
+    pub fn peer_socket(&self) -> std::io::Result<Socket> {
         let shared = self.clients.iter().find(|client| client.is_shared);
         let socket = self.peers.first().or(shared.map(|client| &client.socket));
         socket.expect("peers are served on one of them").once_more()
@@ -148,7 +148,7 @@ impl Listeners {
     ///
     /// # Errors
     /// As [`Listeners::open`].
-    pub(crate) fn open_clients(options: &MemberOptions) -> Result<Vec<ClientListener>, ServeError> {
+    pub fn open_clients(options: &MemberOptions) -> Result<Vec<ClientListener>, ServeError> {
         // As in etcd, certificate files are not read if no port uses TLS.
         let is_secure = |listener: &Listener| matches!(listener.at, Endpoint::Tls(_));
         let is_asked_for =

@@ -1,13 +1,13 @@
 //! A running member with its threads, peer connections and ports, from its start to its stop.
 
 mod activity;
-pub(crate) mod availability;
-pub(crate) mod drain;
-pub(crate) mod replica_options;
+pub mod availability;
+pub mod drain;
+pub mod replica_options;
 mod roster;
 pub(crate) mod shutdown;
 mod start;
-pub(crate) mod stored;
+pub mod stored;
 mod withdrawal;
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,6 +26,8 @@ use kvorum_api::metrics::Metrics;
 use kvorum_api::port::http::{HttpLimits, HttpServer, Phase};
 use kvorum_api::replica::handle::{ReplicaHandle, ReplicaPort};
 use kvorum_api::replica::watching::WatchHandle;
+use kvorum_datadir::InputSender;
+use kvorum_datadir::identity::{Identity, initial_members_by_id};
 use kvorum_mvcc::{LsmStore, Reader, StoreError};
 use kvorum_options::MemberOptions;
 use kvorum_options::etcd::Serves;
@@ -36,15 +38,15 @@ use tokio::sync::{oneshot, watch};
 use tonic::Status;
 
 use self::shutdown::Ending;
-pub(crate) use self::start::{PeerSetup, Recovered};
+pub use self::start::{PeerSetup, Recovered};
 use crate::backup::RunningBackup;
-use crate::directory::identity::{Identity, initial_members_by_id};
 use crate::ending::{End, ServeError};
-use crate::inbox::InputSender;
 use crate::listeners::ClientListener;
 use crate::peers::PeerNet;
 use crate::peers::requests::PeerRequests;
-use crate::peers::service::{self as peer_service, PeerService};
+use crate::peers::service::{
+    PeerService, {self as peer_service},
+};
 use crate::threads::apply::ApplyWork;
 use crate::threads::log::LogWork;
 
@@ -55,20 +57,20 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 pub type BuildRoutes<'a> = &'a dyn Fn(RoutesBuilder, &MemberApi, Serves) -> Routes;
 
 /// A running member. [`Self::open_client_port`] opens its client ports.
-pub(super) struct Member {
-    pub(super) handle: ReplicaHandle,
-    pub(super) port: ReplicaPort,
+pub struct Member {
+    pub handle: ReplicaHandle,
+    pub port: ReplicaPort,
     net: PeerNet,
     watch: WatchHandle,
-    pub(super) wanted: Option<Arc<Wanted>>,
-    pub(super) standby: Arc<Standby>,
+    pub wanted: Option<Arc<Wanted>>,
+    pub standby: Arc<Standby>,
     backup: Option<RunningBackup>,
-    pub(crate) reporter: Arc<Reporter>,
+    pub reporter: Arc<Reporter>,
     metrics: Arc<Metrics>,
     writes: WriteBudget,
-    pub(super) ending: Ending,
+    pub ending: Ending,
     ended: watch::Receiver<Option<End>>,
-    pub(super) inbox: InputSender,
+    pub inbox: InputSender,
     stop: Arc<AtomicBool>,
     log_work: mpsc::Sender<LogWork>,
     apply_work: mpsc::Sender<ApplyWork>,
@@ -86,12 +88,12 @@ pub(super) struct Member {
 }
 
 impl Member {
-    pub(super) fn state(&self) -> Reader<LsmStore> {
+    pub fn state(&self) -> Reader<LsmStore> {
         self.peer_service.sender.state.clone()
     }
 
     /// The state that all services share.
-    pub(super) fn api(&self, options: &MemberOptions, jwt: Option<Arc<Jwt>>) -> MemberApi {
+    pub fn api(&self, options: &MemberOptions, jwt: Option<Arc<Jwt>>) -> MemberApi {
         let audit = self.reporter.conditions.audit.clone();
         self.metrics.source({
             let audit = audit.clone();
@@ -121,7 +123,7 @@ impl Member {
         }
     }
 
-    pub(super) fn open_client_port(
+    pub fn open_client_port(
         &self,
         api: &MemberApi,
         listeners: Vec<ClientListener>,
@@ -194,7 +196,7 @@ impl Member {
 
     /// Makes health checks report "not ready" before a shutdown, so that load balancers choose other members. This
     /// member still serves requests.
-    pub(super) fn leave(&self) {
+    pub fn leave(&self) {
         self.phase.send_if_modified(|phase| {
             let is_serving = *phase == Phase::Serving;
             *phase = (*phase).max(Phase::Leaving);
@@ -203,7 +205,7 @@ impl Member {
     }
 
     /// Compares histories with the members at `addresses` if this one is the sole voter, now and from time to time.
-    pub(super) async fn look_for_rivals(
+    pub async fn look_for_rivals(
         &self,
         addresses: Vec<String>,
         stopped: &watch::Receiver<bool>,
@@ -214,28 +216,28 @@ impl Member {
         Ok(())
     }
 
-    pub(super) fn is_voter(&self) -> bool {
+    pub fn is_voter(&self) -> bool {
         let status = self.handle.status();
         status.configuration.voters.contains(&status.id)
     }
 
-    pub(super) fn is_sole_voter(&self) -> bool {
+    pub fn is_sole_voter(&self) -> bool {
         self.is_voter() && self.handle.status().configuration.voters.len() == 1
     }
 
     /// Whether the member has a leader, and has received the data of its cluster.
-    pub(super) fn has_data(&self) -> bool {
+    pub fn has_data(&self) -> bool {
         let status = self.handle.status();
         status.configuration.contains(status.id) && self.handle.is_ready() && self.handle.leader() != 0
     }
 
     /// The identity with which the member has started.
-    pub(super) fn identity(&self) -> &Identity {
+    pub fn identity(&self) -> &Identity {
         &self.peer_service.identity
     }
 
     /// Waits for `work`. Fails if the member is asked to stop first, or has ended by then.
-    pub(super) async fn unless_ended(
+    pub async fn unless_ended(
         &self,
         work: impl Future<Output = ()>,
         stopped: &watch::Receiver<bool>,
@@ -249,7 +251,7 @@ impl Member {
     }
 
     /// Waits until the member cannot continue, for example after its removal or a fatal error. Returns the reason.
-    pub(super) async fn ended(&self) -> End {
+    pub async fn ended(&self) -> End {
         let mut ended = self.ended.clone();
         match ended.wait_for(Option::is_some).await {
             Ok(end) => end.clone().expect("waited for it"),
@@ -259,7 +261,7 @@ impl Member {
 
     /// Transfers leadership before a shutdown, if this member is the leader. Without the transfer, writes would pause
     /// for an election timeout.
-    pub(super) fn hand_over(&self, runtime: &tokio::runtime::Runtime, timeout: Duration) {
+    pub fn hand_over(&self, runtime: &tokio::runtime::Runtime, timeout: Duration) {
         let status = self.handle.status();
         if status.leader != status.id || status.configuration.voters.len() < 2 {
             return;
@@ -282,12 +284,12 @@ impl Member {
     }
 
     /// Stores the last writes in the backup. Call it when the client ports are closed.
-    pub(super) fn finish_backup(&self) {
+    pub fn finish_backup(&self) {
         self.backup.iter().for_each(RunningBackup::finish);
     }
 
     /// Stops the threads, and waits up to [`STOP_TIMEOUT`] for them.
-    pub(super) fn stop(mut self) {
+    pub fn stop(mut self) {
         drop(self.backup);
         self.port.pending().close();
         self.stop.store(true, Ordering::Release);

@@ -14,30 +14,32 @@
 //! - A connection broke. The report names the last forwarded write that may have been sent.
 
 pub(crate) mod bulletins;
-pub(crate) mod dial;
-pub(crate) mod discovery;
-pub(crate) mod handshake;
-pub(crate) mod history;
+pub mod dial;
+pub mod discovery;
+pub mod handshake;
+pub mod history;
 mod incoming;
 pub(crate) mod lanes;
 mod late_voters;
 pub(crate) mod membership_check;
 mod message_metrics;
 pub(crate) mod outage_log;
-pub(crate) mod patience;
-pub(crate) mod questions;
+pub mod patience;
+pub mod questions;
 pub(crate) mod rebuild;
-pub(crate) mod refusals;
+pub mod refusals;
 pub(crate) mod requests;
-pub(crate) mod service;
+pub mod service;
 pub(crate) mod snapshots;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, RwLock};
 use std::time::Duration;
 
+use kvorum_api::clock;
 use kvorum_api::metrics::{Metrics, PeerMetrics};
 use kvorum_api::replica::handle::ReplicaHandle;
+use kvorum_datadir::InputSender;
 use kvorum_mvcc::ClusterState;
 use kvorum_proto::Outcome;
 use kvorum_proto::kvorum::v1::peer_client::PeerClient;
@@ -61,9 +63,8 @@ use self::incoming::IncomingStreams;
 use self::lanes::{Answers, Outbox, ResponseTimeout, run_lane};
 use self::questions::ask_all;
 use self::refusals::refusal;
-use crate::clock;
 use crate::ending::OnEnd;
-use crate::inbox::{InputSender, Notice, NoticeSender};
+use crate::inbox::{Notice, NoticeSender};
 pub(crate) use crate::peers::dial::WINDOW_BYTES;
 use crate::peers::message_metrics::note_message;
 

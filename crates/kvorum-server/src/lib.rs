@@ -6,10 +6,10 @@
 pub mod offers;
 pub mod runtime;
 
+pub use kvorum_lifecycle::Observer;
 /// The types of the fields of [`MemberOptions`].
 pub use kvorum_options as options;
 pub use kvorum_options::MemberOptions;
-pub use kvorum_runtime::Observer;
 
 /// Runs a member until `stop` resolves or the member ends by itself. Blocks, and starts its own threads.
 ///
@@ -32,5 +32,5 @@ pub fn serve(
     stop: impl Future<Output = ()> + Send + 'static,
     observer: Observer<'_>,
 ) -> Result<(), runtime::ServeError> {
-    kvorum_runtime::run_member(options, &offers::routes_of, Box::pin(stop), observer)
+    kvorum_lifecycle::run_member(options, &offers::routes_of, Box::pin(stop), observer)
 }

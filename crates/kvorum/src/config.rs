@@ -9,7 +9,7 @@ use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
 use kvorum_cli::print::Output;
 use kvorum_commands::settings::etcd::{CheckedFile, check_file};
-use kvorum_runtime::has_data;
+use kvorum_datadir::contents::has_data;
 
 use crate::serve::SourceArgs;
 

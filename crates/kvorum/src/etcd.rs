@@ -10,7 +10,7 @@ use std::io::Write;
 use clap::Args;
 use kvorum_cli::failure::{self, Failure};
 use kvorum_commands::settings::etcd::{Action, read_arguments};
-use kvorum_runtime::has_data;
+use kvorum_datadir::contents::has_data;
 
 use crate::serve::{self, Run};
 

@@ -16,8 +16,10 @@ use kvorum_cli::help::example;
 use kvorum_cli::password::parse_user;
 use kvorum_commands::settings::config::{Configuration, Flags, ServeSettings, Sources, memory};
 use kvorum_commands::settings::start::{EnvFile, StoreFlags, Variables};
+use kvorum_datadir::placement::find_data_dir;
 use kvorum_options::standby::StandbyOptions;
-use kvorum_runtime::{ServeError, check_standby, find_data_dir};
+use kvorum_runtime::ending::ServeError;
+use kvorum_runtime::threads::standby::check_standby;
 use kvorum_server::{Observer, serve};
 
 /// Run a member

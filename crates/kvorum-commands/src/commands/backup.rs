@@ -12,9 +12,9 @@ use kvorum_cli::moment::{self, Moment, format_time};
 use kvorum_cli::scratch::Scratch;
 use kvorum_cli::{escape, progress};
 use kvorum_client::proto::v1::BackupStatus;
+use kvorum_lifecycle::restore::{Backup, Error as RestoreError, ErrorKind, open_backup_reporting};
 use kvorum_options::MemberOptions;
 use kvorum_options::backup::BackupMoment;
-use kvorum_runtime::restore::{Backup, Error as RestoreError, ErrorKind, open_backup_reporting};
 use serde_json::{Value, json};
 
 use crate::commands::restore::SkipArgs;

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
-use kvorum_runtime::choose_founder;
+use kvorum_lifecycle::choose_founder;
 
 use super::unswap::failure;
 

@@ -1,4 +1,4 @@
-//! `recover` restores the cluster of the member on this machine in place. `kvorum_runtime::recover` has the steps.
+//! `recover` restores the cluster of the member on this machine in place. `kvorum_lifecycle::recover` has the steps.
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -11,8 +11,8 @@ use kvorum_cli::moment::{self, Moment};
 use kvorum_cli::password::{UserArg, parse_user};
 use kvorum_cli::progress;
 use kvorum_client::proto::etcd::AuthUserListRequest;
-use kvorum_runtime::recover::{self, AccountChoice, Consent, Given, Operator, Request};
-use kvorum_runtime::restore::Progress;
+use kvorum_lifecycle::recover::{self, AccountChoice, Consent, Given, Operator, Request};
+use kvorum_lifecycle::restore::Progress;
 
 use crate::TIMEOUT;
 use crate::commands::backup::moment_of;

@@ -10,9 +10,9 @@ use kvorum_cli::help::example;
 use kvorum_cli::moment::{self, Moment};
 use kvorum_cli::progress;
 use kvorum_cli::text::counted;
+use kvorum_lifecycle::restore::{Error, Progress, RestoreOptions, RestoreReport, Source, restore_from};
 use kvorum_model::shell;
 use kvorum_options::{InitialMember, MemberOptions};
-use kvorum_runtime::restore::{Error, Progress, RestoreOptions, RestoreReport, Source, restore_from};
 use serde_json::json;
 
 use crate::commands::backup::{self, KeyArgs, TakeoverArgs, point_json, point_text};
@@ -156,7 +156,7 @@ pub(crate) fn backup_location(source: &Path) -> Option<&str> {
     let is_of_backup = |path: PathBuf| path.ends_with("kvorum-backup.json") || path.join("bases").is_dir();
     let is_backup = entries.flatten().any(|entry| is_of_backup(entry.path()));
     // A member may write its backup into its data directory.
-    let is_member = source.join("identity").exists() || kvorum_runtime::is_initialized(source);
+    let is_member = source.join("identity").exists() || kvorum_datadir::is_initialized(source);
     (is_backup && !is_member).then_some(location)
 }
 

@@ -10,10 +10,10 @@ use kvorum_cli::moment::{self, Moment};
 use kvorum_cli::progress;
 use kvorum_cli::scratch::Scratch;
 use kvorum_cli::text::counted;
-use kvorum_options::MemberOptions;
-use kvorum_runtime::restore::{
+use kvorum_lifecycle::restore::{
     Backup, SnapshotFormat, inspect, save_directory, save_store, store_only_warning,
 };
+use kvorum_options::MemberOptions;
 
 use crate::commands::backup::{self, KeyArgs, TakeoverArgs, point_json, point_text};
 use crate::commands::restore::{self, SkipArgs};

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
-use kvorum_runtime::{SwapError, Unswap};
+use kvorum_lifecycle::{SwapError, Unswap};
 
 use crate::block_on;
 use crate::inspect::guard;

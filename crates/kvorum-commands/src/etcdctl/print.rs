@@ -369,7 +369,7 @@ impl Printer {
     /// Prints the status of a saved snapshot like `etcdutl`, or without the version like `etcdctl` 3.5.
     pub fn snapshot(
         &mut self,
-        status: &kvorum_runtime::restore::SnapshotStatus,
+        status: &kvorum_lifecycle::restore::SnapshotStatus,
         with_version: bool,
     ) -> Result<(), Failed> {
         let (summary, keys) = (&status.summary, status.summary.keys);

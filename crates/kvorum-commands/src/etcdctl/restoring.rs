@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use kvorum_cli::failure::{self, Failure};
-use kvorum_runtime::restore::{Error, ErrorKind, RestoreReport};
+use kvorum_lifecycle::restore::{Error, ErrorKind, RestoreReport};
 use kvorum_wal::disk::inherit_owner;
 
 /// The error for the source at `path`. It names the path if the source is at fault.

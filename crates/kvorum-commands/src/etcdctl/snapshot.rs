@@ -6,7 +6,7 @@ use clap::ArgMatches;
 use kvorum_cli::new_file::{NewFile, is_standard_output};
 use kvorum_cli::progress;
 use kvorum_client::Client;
-use kvorum_runtime::restore::{Error, RestoreOptions, Source, inspect, restore_from};
+use kvorum_lifecycle::restore::{Error, RestoreOptions, Source, inspect, restore_from};
 
 use crate::etcdctl::line::{given, text_of};
 use crate::etcdctl::print::{self, Printer};

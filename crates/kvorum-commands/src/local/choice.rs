@@ -206,7 +206,7 @@ fn backup_words(line: &Line<'_>, member: &LocalMember) -> Result<Vec<OsString>, 
 /// The options with which `backup verify` reaches the member's cluster.
 fn comparison_words(line: &Line<'_>, member: &LocalMember, config: Option<&Path>) -> Vec<OsString> {
     let mut words = vec![format!("--{COMPARE}").into()];
-    if let Some(cluster) = kvorum_runtime::cluster_in(&member.options.data_dir) {
+    if let Some(cluster) = kvorum_datadir::cluster_in(&member.options.data_dir) {
         words.push(format!("--member-of={cluster}").into());
     }
     // In a member's container, the environment has its endpoint.

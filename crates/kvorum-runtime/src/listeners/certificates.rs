@@ -4,11 +4,10 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use kvorum_datadir::is_initialized;
 use kvorum_options::etcd::Endpoint;
 use kvorum_options::{Address, MemberOptions};
 use kvorum_tls::{PeerOptions, PeerTls, ServerOptions};
-
-use crate::directory::is_initialized;
 
 /// The TLS options of the client ports.
 pub(super) fn of_clients(options: &MemberOptions) -> ServerOptions {

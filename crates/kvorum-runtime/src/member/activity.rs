@@ -9,14 +9,14 @@ use kvorum_api::member::conditions::Detect;
 use kvorum_api::member::report::Reporter;
 use kvorum_api::metrics::Metrics;
 use kvorum_api::replica::handle::ReplicaHandle;
+use kvorum_datadir::recovery::history::History;
+use kvorum_datadir::recovery::kept;
 use kvorum_mvcc::{LsmStore, Reader};
 use kvorum_options::MemberOptions;
 use kvorum_options::etcd::{Endpoint, Listener, Serves};
 
 use crate::backup::RunningBackup;
 use crate::peers::PeerNet;
-use crate::succession::history::History;
-use crate::succession::kept;
 
 /// Detects the conditions of the peers, the data directory and the backup.
 pub(super) fn detector(

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
+use kvorum_api::clock;
 use kvorum_api::condition::{Check, Condition};
 use kvorum_api::member::conditions::Conditions;
-
-use crate::clock;
 
 /// Interval of the checks until the member is ready.
 const STARTING_POLL: Duration = Duration::from_millis(50);
@@ -25,7 +24,7 @@ pub struct Availability {
 }
 
 /// Calls `report` at least every few seconds. Never returns.
-pub(crate) async fn report(conditions: &Conditions, report: &mut dyn FnMut(&Availability)) {
+pub async fn report(conditions: &Conditions, report: &mut dyn FnMut(&Availability)) {
     let handle = &conditions.handle;
     let mut was_ready = false;
     loop {

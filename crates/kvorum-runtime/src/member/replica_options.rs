@@ -3,19 +3,18 @@
 
 use std::time::Duration;
 
+use kvorum_datadir::StartError;
+use kvorum_datadir::identity::{Identity, initial_members_by_id};
 use kvorum_model::MemberRecord;
 use kvorum_mvcc::lsm;
 use kvorum_options::MemberOptions;
-
-use crate::directory::identity::{Identity, initial_members_by_id};
-use crate::ending::StartError;
 
 /// Interval between checkpoints of a lease's remaining TTL, in µs (etcd's default). A lease that expires within one
 /// interval gets no checkpoint.
 const LEASE_CHECKPOINT_INTERVAL: u64 = 300_000_000;
 const MIB: usize = 1024 * 1024;
 
-pub(crate) fn replica_options(
+pub fn replica_options(
     options: &MemberOptions,
     identity: &Identity,
     boot: u64,
@@ -78,7 +77,7 @@ pub(super) fn own_record(options: &MemberOptions, identity: &Identity) -> Member
 }
 
 /// The initial members as the options describe them, before they have published their own records.
-pub(crate) fn initial_records(options: &MemberOptions) -> Vec<MemberRecord> {
+pub fn initial_records(options: &MemberOptions) -> Vec<MemberRecord> {
     initial_members_by_id(options)
         .into_iter()
         .map(|(id, member)| MemberRecord {
@@ -112,7 +111,7 @@ pub(super) fn machine_options(options: &MemberOptions) -> kvorum_mvcc::Options {
 }
 
 /// A random duration from `at_least` up to, but not including, `2 * at_least`.
-pub(crate) fn drawn(at_least: Duration) -> Result<Duration, StartError> {
+pub fn drawn(at_least: Duration) -> Result<Duration, StartError> {
     let micros = at_least.as_micros().max(1);
     Ok(at_least + Duration::from_micros((random()? % micros) as u64))
 }

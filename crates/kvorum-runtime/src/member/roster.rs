@@ -5,13 +5,13 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use kvorum_datadir::identity::{Identity, configured_member_id};
+use kvorum_datadir::{Directory, StartError, others};
 use kvorum_options::MemberOptions;
 use kvorum_raft::Configuration;
 use kvorum_replica::peers::Backoff;
 
-use crate::directory::identity::{Identity, configured_member_id};
-use crate::directory::{Directory, others};
-use crate::ending::{End, StartError};
+use crate::ending::End;
 use crate::member::shutdown::Ending;
 use crate::peers::PeerNet;
 use crate::peers::rebuild::Rebuilder;

@@ -3,22 +3,22 @@
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 
+use kvorum_datadir::StartError;
+use kvorum_datadir::loss::LossWatch;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
-use crate::directory::loss::LossWatch;
 use crate::ending::End;
-use crate::ending::StartError;
 
 /// Reports why the member ends. Only the first report counts.
 #[derive(Clone)]
-pub(crate) struct Ending {
+pub struct Ending {
     pub(super) reported: Arc<watch::Sender<Option<End>>>,
     pub(super) loss: Arc<LossWatch>,
 }
 
 impl Ending {
-    pub(crate) fn report(&self, end: End) {
+    pub fn report(&self, end: End) {
         // A thread may stumble over a deleted file before the next regular check. An exit could then destroy the only copy.
         if matches!(end, End::Fatal(_) | End::Stranger(_)) && self.loss.look().is_some() {
             tracing::debug!(?end, "ignored a failure that follows the loss of files");

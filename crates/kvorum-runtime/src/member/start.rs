@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use kvorum_api::audit::Audit;
+use kvorum_api::clock;
 use kvorum_api::grpc::routes::RoutesBuilder;
 use kvorum_api::member::conditions::Conditions;
 use kvorum_api::member::report::Reporter;
@@ -20,6 +21,10 @@ use kvorum_api::replica::handle::{
 };
 use kvorum_api::replica::mailbox::Mailbox;
 use kvorum_api::replica::watching::{WatchDriver, WatchHandle, watch_hub};
+use kvorum_datadir::identity::initial_member_names;
+use kvorum_datadir::log_disk::LogDisk;
+use kvorum_datadir::loss::LossWatch;
+use kvorum_datadir::{Directory, InputSender, StartError, kubeadm};
 use kvorum_model::MemberRecord;
 use kvorum_mvcc::watch::HubOptions;
 use kvorum_mvcc::{LsmStore, Reader};
@@ -36,14 +41,11 @@ use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 
 use super::{Member, activity, stored};
-use crate::backup::{self, Backed, RunningBackup};
-use crate::clock;
-use crate::directory::identity::initial_member_names;
-use crate::directory::log_disk::LogDisk;
-use crate::directory::loss::LossWatch;
-use crate::directory::{Directory, kubeadm};
-use crate::ending::{End, ServeError, StartError};
-use crate::inbox::{InputSender, Notice, NoticeSender};
+use crate::backup::{
+    Backed, RunningBackup, {self},
+};
+use crate::ending::{End, ServeError};
+use crate::inbox::{Notice, NoticeSender};
 use crate::listeners::expiry;
 use crate::member::replica_options::{initial_records, machine_options, own_record, random, store_options};
 use crate::member::roster::{cluster_watcher, initial_members, warn_if_apart};
@@ -52,7 +54,9 @@ use crate::peers::dial::{Calls, PINGS};
 use crate::peers::handshake::own_hello;
 use crate::peers::history::OwnHistory;
 use crate::peers::rebuild::Rebuilder;
-use crate::peers::service::{self as peer_service, DrainSignal, PeerService};
+use crate::peers::service::{
+    DrainSignal, PeerService, {self as peer_service},
+};
 use crate::peers::snapshots::{Built, Outgoing, SnapshotReceiver, SnapshotSender, Stage};
 use crate::peers::{PeerNet, WINDOW_BYTES};
 use crate::threads::delays::Delays;
@@ -61,20 +65,20 @@ use crate::threads::replica::Outlets;
 use crate::threads::{history, standby};
 
 /// What a member needs for its connections to peers.
-pub(crate) struct PeerSetup {
-    pub(crate) calls: Calls,
+pub struct PeerSetup {
+    pub calls: Calls,
     /// Empty if peers share a port with clients.
-    pub(crate) sockets: Vec<Socket>,
+    pub sockets: Vec<Socket>,
     /// What members that still have a directory of etcd learn from this one.
-    pub(crate) adoption: Option<Adoption>,
+    pub adoption: Option<Adoption>,
     /// The members that the cluster may have; `None` without `--discover`.
-    pub(crate) wanted: Option<Arc<Wanted>>,
+    pub wanted: Option<Arc<Wanted>>,
     /// Adds the services that a port for clients must not offer.
-    pub(crate) add_services: Box<dyn FnOnce(RoutesBuilder) -> RoutesBuilder>,
+    pub add_services: Box<dyn FnOnce(RoutesBuilder) -> RoutesBuilder>,
 }
 
 impl Member {
-    pub(crate) fn start(
+    pub fn start(
         options: &MemberOptions,
         runtime: &tokio::runtime::Runtime,
         mut recovered: Recovered,
@@ -99,7 +103,7 @@ impl Member {
 }
 
 /// The replica as its files have it.
-pub(crate) struct Recovered {
+pub struct Recovered {
     directory: Directory,
     assembly: Assembly<LogDisk, LsmStore>,
     /// Why the store is damaged.
@@ -111,10 +115,10 @@ pub(crate) struct Recovered {
 }
 
 /// Why the files of a member give no replica.
-pub(crate) struct OpenFailure {
-    pub(crate) error: StartError,
+pub struct OpenFailure {
+    pub error: StartError,
     /// Whether the cause is damage to the log that cannot be repaired.
-    pub(crate) is_log_damaged: bool,
+    pub is_log_damaged: bool,
 }
 
 impl From<StartError> for OpenFailure {
@@ -127,7 +131,7 @@ impl From<StartError> for OpenFailure {
 }
 
 impl Recovered {
-    pub(crate) fn open(options: &MemberOptions, mut directory: Directory) -> Result<Recovered, OpenFailure> {
+    pub fn open(options: &MemberOptions, mut directory: Directory) -> Result<Recovered, OpenFailure> {
         let (identity, boot) = (directory.identity.clone(), random()? as u64);
         let mut record = own_record(options, &identity);
         let (mut assembly, damage) =

@@ -2,6 +2,13 @@
 
 use std::sync::Arc;
 
+use kvorum_datadir::claim::Claim;
+use kvorum_datadir::identity::Identity;
+use kvorum_datadir::log_disk::LogDisk;
+use kvorum_datadir::recovery::history::History;
+use kvorum_datadir::recovery::journal::Dataset;
+use kvorum_datadir::reopen::{apply_log, recover};
+use kvorum_datadir::{Directory, StartError};
 use kvorum_model::Command;
 use kvorum_mvcc::{AuthState, LsmStore, TermMark};
 use kvorum_options::MemberOptions;
@@ -10,32 +17,24 @@ use kvorum_replica::recovery::Assembly;
 
 use super::replica_options::{machine_options, replica_options, store_options};
 use crate::backup::command_of;
-use crate::directory::Directory;
-use crate::directory::claim::Claim;
-use crate::directory::identity::Identity;
-use crate::directory::log_disk::LogDisk;
-use crate::directory::recovery::{apply_log, recover};
-use crate::ending::StartError;
-use crate::succession::history::History;
-use crate::succession::journal::Dataset;
 
 /// About so many bytes of entries are examined at once.
 const READ_BYTES: usize = 4 << 20;
 
 /// What the log and the store of a member say.
-pub(crate) struct StoredReplica {
+pub struct StoredReplica {
     /// Its revision includes all entries that are known to be committed.
-    pub(crate) status: ReplicaStatus,
-    pub(crate) marks: Vec<TermMark>,
+    pub status: ReplicaStatus,
+    pub marks: Vec<TermMark>,
     pub(crate) history: History,
     revision_max: Option<i64>,
-    pub(crate) auth: Arc<AuthState>,
+    pub auth: Arc<AuthState>,
     /// Whether no client has stored anything here, and no other member can rely on a vote or an entry of this one.
-    pub(crate) is_unused: bool,
+    pub is_unused: bool,
 }
 
 impl StoredReplica {
-    pub(crate) fn as_kept(&self) -> Dataset {
+    pub fn as_kept(&self) -> Dataset {
         Dataset {
             revision_max: self.revision_max,
             ..Dataset::of(&self.status, self.history.clone())
@@ -44,7 +43,7 @@ impl StoredReplica {
 }
 
 /// Calls [`recover`] with the member's settings. `boot` is the ID of this process, or 0 if the replica will not run.
-pub(crate) fn open(
+pub fn open(
     options: &MemberOptions,
     directory: &mut Directory,
     boot: u64,
@@ -60,7 +59,7 @@ pub(crate) fn open(
 }
 
 /// Recovers the member's log and store as a start does.
-pub(crate) fn read(
+pub fn read(
     options: &MemberOptions,
     identity: &Identity,
     claim: &Claim,
@@ -122,6 +121,6 @@ fn revision_max(assembly: &Assembly<LogDisk, LsmStore>, last: u64) -> Option<i64
 }
 
 /// Whether an initial member has only the entry that it wrote by itself, in term 1. Each vote raises the term.
-pub(crate) fn is_before_first_election(status: &ReplicaStatus) -> bool {
+pub fn is_before_first_election(status: &ReplicaStatus) -> bool {
     status.term <= 1 && status.last.index <= 1
 }

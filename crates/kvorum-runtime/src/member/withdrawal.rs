@@ -12,11 +12,11 @@ use kvorum_api::condition::Condition;
 use kvorum_api::replica::handle::{ReplicaHandle, ReplicaPort};
 use kvorum_api::replica::mailbox::{Batch, Mailbox};
 use kvorum_api::replica::watching::WatchHandle;
+use kvorum_datadir::claim::Claim;
 use kvorum_mvcc::lsm::LostFile;
 use kvorum_raft::Role;
 use kvorum_replica::{Readiness, ReplicaStatus};
 
-use crate::directory::claim::Claim;
 use crate::inbox::Notice;
 use crate::peers::rebuild::Rebuilder;
 use crate::threads::apply::ApplyWork;

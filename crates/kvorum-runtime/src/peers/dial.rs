@@ -31,7 +31,7 @@ use crate::peers::handshake::{decode, encode};
 /// How long to wait for one round trip: the TCP handshake, or the response to a question on an open connection.
 pub(crate) const ROUND_TRIP_TIMEOUT: Duration = Duration::from_micros(PATIENCE);
 /// How long to wait for a connection. With TLS, it takes three round trips.
-pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The keepalive settings of both sides of a connection between members.
 pub(crate) const PINGS: Pings = Pings {
     interval: Duration::from_secs(5),
@@ -40,7 +40,7 @@ pub(crate) const PINGS: Pings = Pings {
 /// How long [`await_names`] waits. A dead name server costs 5 s for each search domain.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(25);
 /// Maximum size of a gRPC message between members. Only an append with one very large entry approaches this limit.
-pub(crate) const FRAME_BYTES_MAX: usize = 64 * 1024 * 1024;
+pub const FRAME_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Size of the flow-control windows of an HTTP/2 connection between members, in bytes.
 pub(crate) const WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 
@@ -60,7 +60,7 @@ pub(crate) struct PeerTimeouts {
 
 /// Opens connections to other members.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Calls {
+pub struct Calls {
     /// TLS configuration for connections to peer ports. `None` means plaintext.
     tls: Option<Arc<PeerTls>>,
     /// TLS options for connections to the client ports of other members. `None`: the same options as for peer ports.
@@ -108,11 +108,11 @@ impl Calls {
     }
 
     /// Connects to the peer at `host:port`.
-    pub(crate) async fn connect(&self, address: &str) -> Result<PeerClient<Channel>, Status> {
+    pub async fn connect(&self, address: &str) -> Result<PeerClient<Channel>, Status> {
         self.channel(address).await.map(client_on)
     }
 
-    pub(crate) async fn channel(&self, address: &str) -> Result<Channel, Status> {
+    pub async fn channel(&self, address: &str) -> Result<Channel, Status> {
         self.channel_within(address, CONNECT_TIMEOUT).await
     }
 
@@ -152,11 +152,7 @@ impl Calls {
     ///
     /// # Errors
     /// As [`Self::open`].
-    pub(crate) async fn open_for_clients(
-        &self,
-        endpoint: &Endpoint,
-        address: &str,
-    ) -> Result<Channel, String> {
+    pub async fn open_for_clients(&self, endpoint: &Endpoint, address: &str) -> Result<Channel, String> {
         let tls = match &self.to_client_ports {
             Some(options) => Some(options.config(HTTP_2)?),
             None => self.tls.as_ref().map(|tls| tls.calls()),
@@ -228,7 +224,7 @@ impl Calls {
 
     /// Exchanges Hellos with a peer on a short-lived stream, and returns the peer's Hello. A joining member sends
     /// `hello.member == 0` and finds its assigned ID in the response's `to` field.
-    pub(crate) async fn ask(&self, address: &str, hello: Hello) -> Result<Hello, Status> {
+    pub async fn ask(&self, address: &str, hello: Hello) -> Result<Hello, Status> {
         let mut client = self.connect(address).await?;
         let (frames, receiver) = mpsc::channel(1);
         let greeting = greet(&mut client, hello, Lane::Control, &frames, receiver);
@@ -280,7 +276,7 @@ pub(crate) fn was_refused(status: &Status) -> bool {
 }
 
 /// Limits the wait for a reply. Open the connection first, or its handshakes would use up the time on a long link.
-pub(crate) async fn reply_within<T>(
+pub async fn reply_within<T>(
     limit: Duration,
     reply: impl Future<Output = Result<T, Status>>,
 ) -> Result<T, Status> {
@@ -292,7 +288,7 @@ pub(super) fn no_reply() -> Status {
 }
 
 /// Waits for DNS before questions that are not repeated. Otherwise a slow name server would pass for absent peers.
-pub(crate) async fn await_names(addresses: &[String]) {
+pub async fn await_names(addresses: &[String]) {
     let mut lookups = tokio::task::JoinSet::new();
     for Address { host, .. } in addresses
         .iter()
@@ -311,7 +307,7 @@ pub(super) fn client_on(channel: Channel) -> PeerClient<Channel> {
 }
 
 /// Calls a unary method by its path.
-pub(crate) async fn unary<A: Message + Default + 'static>(
+pub async fn unary<A: Message + Default + 'static>(
     channel: Channel,
     path: &'static str,
     request: Request<impl Message + 'static>,
@@ -373,14 +369,14 @@ pub(crate) async fn greet(
 }
 
 /// Whether a call in plaintext failed because the port speaks TLS.
-pub(crate) fn speaks_tls(status: &Status) -> bool {
+pub fn speaks_tls(status: &Status) -> bool {
     status
         .source()
         .is_some_and(|error| Reason::TlsNeeded.is_in(&cause(error)))
 }
 
 /// Converts a transport error to an `Unavailable` status that names the root cause. Other errors are unchanged.
-pub(crate) fn explained(status: Status) -> Status {
+pub fn explained(status: Status) -> Status {
     let Some(why) = status.source().map(cause) else {
         return status;
     };

@@ -1,6 +1,6 @@
 //! The service `kvorum.v1.PeerDiscovery` of a running member.
 
-pub(crate) mod message;
+pub mod message;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,15 +8,15 @@ use std::time::Duration;
 use kvorum_api::admin::joining;
 use kvorum_api::grpc::service::Service;
 use kvorum_api::replica::handle::ReplicaHandle;
+use kvorum_datadir::identity::Identity;
 use kvorum_proto::kvorum::v1::{AdmitRequest, AdmitResponse, JoinRequest, SurveyRequest, SurveyResponse};
 use kvorum_replica::discovery::{PeerReport, Wanted};
 use tonic::{Request, Response, Status};
 
 use self::message::{encode, number};
-use crate::directory::identity::Identity;
 
 /// How long the leader works on an admission.
-pub(crate) const ADMISSION_TIMEOUT: Duration = Duration::from_secs(5);
+pub const ADMISSION_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone)]
 pub(crate) struct Answers {

@@ -3,16 +3,15 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use kvorum_datadir::identity::Identity;
 use kvorum_model::MemberRecord;
 use kvorum_proto::kvorum::v1 as wire;
 use kvorum_replica::peers::{Hello, PROTOCOL};
 use tonic::Status;
 
-use crate::directory::identity::Identity;
-
 /// Builds this member's Hello, with the addresses from `record`. `boot` is the random ID of this process; peers use it
 /// to detect two processes that run as the same member. Pass 0 if the connection will carry no Raft messages.
-pub(crate) fn own_hello(identity: &Identity, boot: u64, record: &MemberRecord) -> Hello {
+pub fn own_hello(identity: &Identity, boot: u64, record: &MemberRecord) -> Hello {
     Hello {
         version: PROTOCOL,
         cluster_uuid: identity.cluster_uuid,
@@ -28,7 +27,7 @@ pub(crate) fn own_hello(identity: &Identity, boot: u64, record: &MemberRecord) -
     }
 }
 
-pub(crate) fn encode(hello: Hello) -> wire::Hello {
+pub fn encode(hello: Hello) -> wire::Hello {
     wire::Hello {
         version: hello.version,
         cluster_uuid: bytes_of(hello.cluster_uuid),

@@ -10,8 +10,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, Once};
 use std::time::{Duration, Instant};
 
+use kvorum_api::clock;
 use kvorum_api::grpc::service::Service;
 use kvorum_api::names::member_name;
+use kvorum_datadir::{duplicate, yielded};
 use kvorum_model::shell::word;
 use kvorum_mvcc::{LsmStore, Reader};
 use kvorum_options::MemberOptions;
@@ -24,8 +26,6 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
 use self::copies::Examined;
-use crate::clock;
-use crate::directory::{duplicate, yielded};
 use crate::ending::End;
 use crate::peers::dial::{ROUND_TRIP_TIMEOUT, explained, reply_within, unary};
 use crate::peers::questions::ask_all;
@@ -359,7 +359,7 @@ impl Shared {
 }
 
 /// Sends this member's witness, and returns the peer's.
-pub(crate) async fn exchange(channel: Channel, own: Witness) -> Result<Witness, Status> {
+pub async fn exchange(channel: Channel, own: Witness) -> Result<Witness, Status> {
     let request = Request::new(message::encode(own));
     let answer: Response<HistoryWitness> = unary(channel, "/kvorum.v1.PeerHistory/Compare", request).await?;
     message::decode(answer.into_inner())

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use kvorum_api::metrics::{Metrics, PeerMetrics};
+use kvorum_datadir::InputSender;
 use kvorum_proto::kvorum::v1::Frame;
 use kvorum_raft::{MessageBody, Token};
 use kvorum_replica::peers::Dialer;
@@ -17,7 +18,6 @@ use tokio::task::JoinSet;
 use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
-use crate::inbox::InputSender;
 use crate::peers::dial::{PINGS, ROUND_TRIP_TIMEOUT, client_on, greet, no_reply, was_refused};
 use crate::peers::history::Compared;
 use crate::peers::patience::Patience;

@@ -4,12 +4,12 @@
 //! follower's may be stale, and a member votes before it publishes its own. So only the leader gives out such an ID, and only if it
 //! has never been connected to that voter. A majority without the voter has then elected it, and has all committed entries.
 
+use kvorum_datadir::recovery::journal::recovery_of;
 use kvorum_replica::peers::{Hello, Rejection};
 use tonic::Status;
 
 use super::PeerNet;
 use super::refusals::refusal;
-use crate::succession::journal::recovery_of;
 
 impl PeerNet {
     /// Checks a `joiner` for which the records have the ID `awaited`, if they have any.

@@ -5,11 +5,11 @@
 
 use std::time::Duration;
 
+use kvorum_api::clock;
 use kvorum_options::Key;
 use kvorum_replica::peers::{Conclusion, Inquiry, Responder, Verdict};
 use kvorum_replica::{Input, PeerMessage};
 
-use crate::clock;
 use crate::ending::End;
 use crate::peers::questions::ask_all;
 use crate::peers::refusals::parse_refusal;

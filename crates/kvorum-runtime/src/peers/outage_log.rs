@@ -4,14 +4,14 @@ use std::path::Path;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use kvorum_api::clock;
 use kvorum_api::names::member_label;
+use kvorum_datadir::placement::rescue_command;
 use kvorum_model::shell::word;
 use kvorum_options::{Key, Spelling};
 use kvorum_replica::peers::{Failure, Hello, Leaderless, Responder, Verdict};
 use tonic::{Code, Status};
 
-use crate::clock;
-use crate::directory::placement::rescue_command;
 use crate::peers::refusals::{explain, parse_refusal};
 use crate::peers::{PeerNet, Shared};
 

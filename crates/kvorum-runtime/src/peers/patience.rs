@@ -7,22 +7,22 @@ const GROWN_MAX: Duration = Duration::from_secs(32);
 
 /// A time limit that doubles after each attempt that has used it up.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Patience {
+pub struct Patience {
     first: Duration,
     limit: Duration,
 }
 
 impl Patience {
-    pub(crate) fn new(first: Duration) -> Self {
+    pub fn new(first: Duration) -> Self {
         Patience { first, limit: first }
     }
 
     /// The limit of the next attempt.
-    pub(crate) fn limit(self) -> Duration {
+    pub fn limit(self) -> Duration {
         self.limit
     }
 
-    pub(crate) fn grow(&mut self) {
+    pub fn grow(&mut self) {
         self.limit = self.limit.saturating_mul(2).min(GROWN_MAX).max(self.first);
     }
 

@@ -7,7 +7,7 @@ use std::panic::resume_unwind;
 use tokio::task::JoinSet;
 
 /// Starts a question for each peer. Must be called inside a runtime.
-pub(crate) fn ask_all<Peer, Question>(
+pub fn ask_all<Peer, Question>(
     peers: impl IntoIterator<Item = Peer>,
     mut ask: impl FnMut(Peer) -> Question,
 ) -> Questions<Question::Output>
@@ -23,16 +23,16 @@ where
 }
 
 /// Questions that are under way. Dropping this cancels them.
-pub(crate) struct Questions<Answer>(JoinSet<(usize, Answer)>);
+pub struct Questions<Answer>(JoinSet<(usize, Answer)>);
 
 impl<Answer: 'static> Questions<Answer> {
     /// All answers, in the order of the peers.
-    pub(crate) async fn all(self) -> Vec<Answer> {
+    pub async fn all(self) -> Vec<Answer> {
         self.until(|_| false).await
     }
 
     /// Stops waiting when an answer `is_enough`. Returns the answers so far, including that one, in the order of the peers.
-    pub(crate) async fn until(mut self, is_enough: impl Fn(&Answer) -> bool) -> Vec<Answer> {
+    pub async fn until(mut self, is_enough: impl Fn(&Answer) -> bool) -> Vec<Answer> {
         let mut answers = Vec::new();
         while let Some(ended) = self.0.join_next().await {
             match ended {

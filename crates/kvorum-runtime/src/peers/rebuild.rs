@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use kvorum_api::replica::handle::ReplicaPort;
+use kvorum_datadir::damaged_store::describe;
 use kvorum_mvcc::{StoreError, lsm};
 use kvorum_replica::{Health, Input, Rebuild};
 use tokio::sync::watch;
@@ -16,7 +17,6 @@ use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
 use tonic::Code;
 
-use crate::directory::damaged_store::describe;
 use crate::inbox::{Notice, NoticeSender};
 use crate::peers::PeerNet;
 

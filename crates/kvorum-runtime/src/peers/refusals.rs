@@ -18,7 +18,7 @@ const MEMBER_ID: &str = "kvorum-member-id-bin";
 
 /// The part of a rejection on which the rejected member acts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Ground {
+pub enum Ground {
     Removed(u64),
     LostData(u64),
     Doubled(u64),
@@ -51,7 +51,7 @@ impl Ground {
     }
 
     /// What a refusal says about the member `own`. One that is about another member counts as [`Ground::Other`].
-    pub(crate) fn against(own: u64, refusal: &Status) -> Ground {
+    pub fn against(own: u64, refusal: &Status) -> Ground {
         let Some(sent) = refusal.metadata().get(REASON) else {
             return Ground::Other;
         };
@@ -85,7 +85,7 @@ fn with_advice(rejection: &Rejection, spelling: &Spelling) -> String {
 }
 
 /// The text of a refusal for the operator of the member `own`. Its sender cannot know how that member spells its settings.
-pub(crate) fn explain(refusal: &Status, own: u64, spelling: &Spelling) -> String {
+pub fn explain(refusal: &Status, own: u64, spelling: &Spelling) -> String {
     match Ground::against(own, refusal) {
         Ground::OtherFounders => with_advice(&Rejection::OtherFounders, spelling),
         Ground::Removed(member) => with_advice(&Rejection::Removed(member), spelling),
@@ -126,7 +126,7 @@ fn responder(refusal: &Status, address: &str) -> Responder {
 
 /// Parses a rejection from `address`. Returns the sender and its verdict if the rejection states that this member
 /// (ID `own`) was removed, belongs to another cluster, or has a conflicting log. Otherwise returns `None`.
-pub(crate) fn parse_refusal(refusal: &Status, address: &str, own: u64) -> Option<(Responder, Verdict)> {
+pub fn parse_refusal(refusal: &Status, address: &str, own: u64) -> Option<(Responder, Verdict)> {
     Some((responder(refusal, address), verdict(refusal, own)?))
 }
 
@@ -142,7 +142,7 @@ fn verdict(refusal: &Status, own: u64) -> Option<Verdict> {
 
 /// Records a rejection from `address`. Returns `true` if the rejections so far forbid this member (ID `own`) to
 /// bootstrap a cluster.
-pub(crate) fn forbids(beginning: &mut BootstrapRefusals, refusal: &Status, address: &str, own: u64) -> bool {
+pub fn forbids(beginning: &mut BootstrapRefusals, refusal: &Status, address: &str, own: u64) -> bool {
     if !matches!(refusal.code(), Code::FailedPrecondition | Code::PermissionDenied) {
         return false;
     }

@@ -15,6 +15,8 @@ use kvorum_api::metrics::Metrics;
 use kvorum_api::port::http::Phase;
 use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_api::replica::pending::Pending;
+use kvorum_datadir::InputSender;
+use kvorum_datadir::identity::Identity;
 use kvorum_proto::kvorum::v1::{
     self as wire, Frame, IntroduceRequest, IntroduceResponse, JoinResponse, PeerChangeRequest,
     PeerChangeResponse, PeerJoinRequest, PeerReportRequest, PeerReportResponse, PeerWriteRequest,
@@ -29,8 +31,6 @@ use tokio_stream::Stream;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::directory::identity::Identity;
-use crate::inbox::InputSender;
 use crate::peers::dial::FRAME_BYTES_MAX;
 use crate::peers::handshake::{decode, encode};
 use crate::peers::message_metrics::note_message;
@@ -258,7 +258,7 @@ fn is_removal(message: &PeerMessage) -> bool {
     matches!(&message.body, PeerBody::Raft(message) if message.body == MessageBody::Removed)
 }
 
-pub(crate) type FrameStream = Pin<Box<dyn Stream<Item = Result<Frame, Status>> + Send>>;
+pub type FrameStream = Pin<Box<dyn Stream<Item = Result<Frame, Status>> + Send>>;
 
 // The gRPC methods.
 impl PeerService {

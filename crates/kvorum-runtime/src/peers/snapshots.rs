@@ -16,7 +16,10 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use kvorum_api::metrics::Transfers;
-use kvorum_mvcc::lsm::{self, Installer};
+use kvorum_datadir::claim::Anchors;
+use kvorum_mvcc::lsm::{
+    Installer, {self},
+};
 use kvorum_mvcc::{LsmStore, Reader, SnapshotError, SnapshotReader, SnapshotSink, StateMachine, Store};
 use kvorum_proto::kvorum::v1::{SnapshotChunk, SnapshotDone, SnapshotOffer};
 use kvorum_raft::{Configuration, LogId, Message, MessageBody, SnapshotMeta};
@@ -29,7 +32,6 @@ use tokio::task::JoinHandle;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
-use crate::directory::claim::Anchors;
 use crate::inbox::{Notice, NoticeSender};
 use crate::peers::PeerNet;
 use crate::peers::handshake::encode;

@@ -5,10 +5,12 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
 
+use kvorum_api::clock;
 use kvorum_api::metrics::Metrics;
 use kvorum_api::replica::handle::{ReplicaPort, StoreMetrics, StoreUpkeep};
 use kvorum_api::replica::mailbox::Mailbox;
 use kvorum_api::replica::watching::WatchHandle;
+use kvorum_datadir::reopen::settle_install;
 use kvorum_model::Error;
 use kvorum_mvcc::lsm::{InstallRecord, Scrub};
 use kvorum_mvcc::watch::Previous;
@@ -18,8 +20,6 @@ use kvorum_replica::space::QuotaMeter;
 use kvorum_replica::{ApplyDriver, Input, Staged};
 use tokio::sync::oneshot;
 
-use crate::clock;
-use crate::directory::recovery::settle_install;
 use crate::inbox::Notice;
 use crate::peers::rebuild::Rebuilder;
 use crate::peers::snapshots::{Built, Stage, snapshot_for};

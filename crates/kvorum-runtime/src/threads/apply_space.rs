@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_api::clock;
 use kvorum_api::condition::Condition;
 use kvorum_api::replica::handle::ReplicaPort;
 use kvorum_api::replica::mailbox::Mailbox;
+use kvorum_datadir::space::SpaceWatch;
 use kvorum_mvcc::{LsmStore, StateMachine, StoreError};
 use kvorum_replica::space::{Disks, SpaceKeeper};
 use tokio::sync::watch;
 
-use crate::clock;
-use crate::directory::space::SpaceWatch;
 use crate::ending::End;
 use crate::inbox::Notice;
 

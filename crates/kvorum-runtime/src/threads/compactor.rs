@@ -104,7 +104,7 @@ impl Schedule {
 }
 
 /// Compacts automatically until the future is dropped.
-pub(crate) async fn run(api: MemberApi, policy: Compaction) {
+pub async fn run(api: MemberApi, policy: Compaction) {
     let revision = || api.handle.state().facts().revision;
     let Some(mut schedule) = Schedule::new(policy, Instant::now(), revision()) else {
         return;

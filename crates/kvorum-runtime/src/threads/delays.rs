@@ -11,11 +11,10 @@ use kvorum_api::metrics::Metrics;
 use kvorum_api::names::member_label;
 use kvorum_api::prometheus::Exposition;
 use kvorum_api::replica::handle::ReplicaHandle;
+use kvorum_datadir::space::mebibytes;
 use kvorum_raft::Micros;
 use kvorum_replica::{Health, ReplicaStatus, Setback};
 use tokio::sync::watch;
-
-use crate::directory::space::mebibytes;
 
 /// A smaller lag is no problem.
 const LAG_NORMAL: Micros = 200_000;

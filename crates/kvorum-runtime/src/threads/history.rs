@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use kvorum_api::errors::{Cause, RequestError};
 use kvorum_api::replica::handle::ReplicaHandle;
+use kvorum_datadir::notes::HISTORY;
 use kvorum_model::{Command, Setting};
 use kvorum_options::MemberOptions;
 use tokio::runtime::Handle;
 
 use super::settings_log::{span, wait_for_current_state};
-use crate::directory::notes::HISTORY;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 

@@ -16,9 +16,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use kvorum_api::names::member_label;
+use kvorum_datadir::placement::rescue_command;
 use kvorum_replica::{Readiness, ReplicaStatus};
 
-use crate::directory::placement::rescue_command;
 use crate::threads::upgrade_log::UpgradeLog;
 
 /// Tracks which leader and readiness changes are already logged. Used only by the replica thread.

@@ -9,13 +9,13 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
 
+use kvorum_datadir::InputSender;
+use kvorum_datadir::space::SpaceWatch;
 use kvorum_raft::{Persist, SnapshotMeta};
 use kvorum_replica::space::{Disks, Part};
 use kvorum_replica::{Input, LogDriver, LogReader, QueuedWork, newest_purge};
 use kvorum_wal::{Disk, Space, WalError};
 
-use crate::directory::space::SpaceWatch;
-use crate::inbox::InputSender;
 use crate::threads::apply::ApplyWork;
 use crate::threads::log_metrics::LogMetrics;
 
@@ -268,11 +268,11 @@ mod tests {
     use std::path::Path;
     use std::sync::mpsc::channel;
 
+    use kvorum_datadir::space::Need;
     use kvorum_raft::{Entry, LogId, founders_entry};
     use kvorum_wal::{Options, SimDisk, Wal};
 
     use super::*;
-    use crate::directory::space::Need;
 
     #[test]
     fn queued_purges_do_not_split_the_writes_between_them() {

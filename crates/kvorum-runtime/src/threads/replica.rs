@@ -10,6 +10,7 @@ use std::sync::mpsc::Sender;
 use std::time::Instant;
 
 use kvorum_api::activity::now_ms;
+use kvorum_api::clock;
 use kvorum_api::replica::mailbox::{Batch, Mailbox};
 use kvorum_api::replica::pending::Pending;
 use kvorum_mvcc::ClusterState;
@@ -18,7 +19,6 @@ use kvorum_replica::{
     Effect, Health, Input, LeaseCall, Proposal, ReadRequest, Replica, ReplicaStatus, Unmeasured,
 };
 
-use crate::clock;
 use crate::ending::End;
 use crate::inbox::Notice;
 use crate::peers::PeerNet;

@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use kvorum_api::activity::now_ms;
 use kvorum_api::metrics::Metrics;
+use kvorum_datadir::log_disk::LogDisk;
 use kvorum_options::backup::BackupOptions;
 use kvorum_wal::{WalError, WalReader};
 
-use crate::directory::log_disk::LogDisk;
 use crate::threads::apply::ApplyWork;
 use crate::threads::log::LogWork;
 

@@ -15,7 +15,7 @@ pub(super) async fn wait_for_current_state(handle: &ReplicaHandle) {
 }
 
 /// Logs once, when this member has the cluster's current state.
-pub(crate) async fn run(api: MemberApi) {
+pub async fn run(api: MemberApi) {
     // A raise logs its own outcome.
     let is_raised = super::history::is_raised(&api.options);
     let handle = &api.handle;
@@ -49,7 +49,7 @@ pub(crate) async fn run(api: MemberApi) {
 }
 
 /// In the largest unit that divides it, so that commands accept the text.
-pub(crate) fn span(ms: u64) -> String {
+pub fn span(ms: u64) -> String {
     let units = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000)];
     match units.into_iter().find(|(_, unit_ms)| ms.is_multiple_of(*unit_ms)) {
         _ if ms == 0 => "0".to_owned(),

@@ -4,16 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kvorum_api::replica::handle::ReplicaHandle;
+use kvorum_datadir::StartError;
+use kvorum_datadir::places::Places;
+use kvorum_datadir::recovery::journal::recovery_of;
 use kvorum_mvcc::site::Site;
 use kvorum_options::standby::StandbyOptions;
 use kvorum_options::{MemberOptions, OptionsError};
 use kvorum_standby::Standby;
 use tokio::runtime::Builder;
 use tokio::sync::oneshot;
-
-use crate::directory::places::Places;
-use crate::ending::StartError;
-use crate::succession::journal::recovery_of;
 
 const READY_POLL: Duration = Duration::from_millis(100);
 
@@ -24,7 +23,7 @@ pub(crate) fn open(options: &MemberOptions, handle: &ReplicaHandle) -> Result<Ar
 }
 
 /// Does the member's part in a standby or site, until this future is dropped. Returns only if it cannot, with the reason.
-pub(crate) async fn run(options: &MemberOptions, standby: &Arc<Standby>, handle: &ReplicaHandle) -> String {
+pub async fn run(options: &MemberOptions, standby: &Arc<Standby>, handle: &ReplicaHandle) -> String {
     if has_source(options, handle)
         && let Err(why) = on_own_thread(options, standby.clone()).await
     {
@@ -47,7 +46,7 @@ pub(crate) async fn run(options: &MemberOptions, standby: &Arc<Standby>, handle:
 }
 
 /// Whether `--standby-of` counts. A recovered primary may still have the setting, but has no role among sites any more.
-pub(crate) fn has_source(options: &MemberOptions, handle: &ReplicaHandle) -> bool {
+pub fn has_source(options: &MemberOptions, handle: &ReplicaHandle) -> bool {
     options.standby.is_on()
         && (handle.state().following().is_some() || recovery_of(&options.data_dir).is_none())
 }
@@ -58,7 +57,7 @@ fn is_site_with_data(handle: &ReplicaHandle) -> bool {
 }
 
 /// Whether a member with `--standby-of` has data that it may serve.
-pub(crate) fn has_copy(handle: &ReplicaHandle) -> bool {
+pub fn has_copy(handle: &ReplicaHandle) -> bool {
     let following = handle.state().following();
     following.is_some_and(|following| following.site.as_ref().is_none_or(Site::has_data))
 }

@@ -6,10 +6,10 @@
 use std::io;
 use std::time::Duration;
 
+use kvorum_api::clock;
 use kvorum_raft::Micros;
 
 use self::platform::OneShot;
-use crate::clock;
 
 /// A deadline in the past must not make the loop spin.
 const PAUSE_MIN: Micros = 1_000;

@@ -6,7 +6,9 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use kvorum_commands::settings::config::LogFormat;
-use kvorum_runtime::{ServeError, StartError, has_data};
+use kvorum_datadir::StartError;
+use kvorum_datadir::contents::has_data;
+use kvorum_runtime::ending::ServeError;
 use kvorum_server::MemberOptions;
 
 /// Scripts keep notes in the data directory, such as the ID of the member. A larger file may be a snapshot.

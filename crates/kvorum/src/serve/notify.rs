@@ -5,7 +5,7 @@
 use std::os::unix::net::UnixDatagram;
 use std::time::{Duration, Instant};
 
-use kvorum_runtime::Availability;
+use kvorum_runtime::member::availability::Availability;
 
 /// Time limit to send a state, if the supervisor's queue is full.
 const SEND_TIMEOUT: Duration = Duration::from_secs(1);

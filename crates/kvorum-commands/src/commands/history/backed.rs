@@ -8,8 +8,8 @@ use kvorum_cli::{escape, progress};
 use kvorum_client::proto::mvcc::event::EventType;
 use kvorum_client::proto::mvcc::{Event, KeyValue};
 use kvorum_client::proto::v1::Version;
+use kvorum_lifecycle::restore::{Backup, ChangeLog, ChangeQuery};
 use kvorum_options::backup::BackupMoment;
-use kvorum_runtime::restore::{Backup, ChangeLog, ChangeQuery};
 
 use super::lines::{Columns, Lines};
 use super::{HistoryArgs, print_undo};

@@ -22,9 +22,9 @@ use kvorum_client::proto::mvcc::KeyValue;
 use kvorum_client::proto::v1::undo_step::Verdict;
 use kvorum_client::proto::v1::{Difference, PermitsRequest, UndoRequest, UndoResponse, UndoStep, Version};
 use kvorum_client::{Client, Code, Error};
+use kvorum_lifecycle::restore::{Past, SavedHistory};
 use kvorum_model::KeyRange;
 use kvorum_options::backup::BackupMoment;
-use kvorum_runtime::restore::{Past, SavedHistory};
 
 use super::{UndoArgs, saved};
 use crate::commands::backup::{self, failure};

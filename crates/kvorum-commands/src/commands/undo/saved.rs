@@ -8,7 +8,7 @@ use kvorum_cli::moment::Moment;
 use kvorum_cli::progress;
 use kvorum_cli::scratch::Scratch;
 use kvorum_client::Client;
-use kvorum_runtime::restore::SavedHistory;
+use kvorum_lifecycle::restore::SavedHistory;
 
 use super::UndoArgs;
 use crate::commands::backup::{failure, moment_of};

@@ -6,6 +6,9 @@ use std::thread::JoinHandle;
 use std::time::Instant;
 
 use kvorum_api::replica::watching::WatchDriver;
+use kvorum_datadir::log_disk::LogDisk;
+use kvorum_datadir::space::SpaceWatch;
+use kvorum_datadir::{Directory, StartError};
 use kvorum_mvcc::{LsmStore, Reader};
 use kvorum_options::MemberOptions;
 use kvorum_options::backup::BackupOptions;
@@ -14,21 +17,20 @@ use kvorum_replica::{ApplyDriver, Input, LogDriver, LogReader, Replica, Unmeasur
 use kvorum_wal::WalReader;
 
 use super::{Network, Wiring};
-use crate::directory::Directory;
-use crate::directory::free::report_free_space;
-use crate::directory::log_disk::LogDisk;
-use crate::directory::space::SpaceWatch;
-use crate::ending::{End, StartError};
+use crate::ending::End;
 use crate::inbox::Notice;
 use crate::member::shutdown::{task, thread};
 use crate::member::withdrawal::Withdrawal;
 use crate::threads::apply::{Applier, ApplyWork};
 use crate::threads::apply_fill::FillMeter;
 use crate::threads::apply_space::ApplierSpace;
+use crate::threads::free_space::report_free_space;
 use crate::threads::full_peers;
 use crate::threads::log::{FetchWork, LogWork, run_reader, run_writer};
 use crate::threads::log_metrics::LogMetrics;
-use crate::threads::replica::{self, Outlets};
+use crate::threads::replica::{
+    Outlets, {self},
+};
 use crate::threads::scrub::Scrubber;
 use crate::threads::timer::Timer;
 

@@ -19,7 +19,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
 impl Calls {
     /// Whether etcd answers at the address. Call this after a call to kvorum has failed there: a port that kvorum shares with its
     /// clients answers in the same way.
-    pub(crate) async fn is_etcd_at(&self, address: &str) -> bool {
+    pub async fn is_etcd_at(&self, address: &str) -> bool {
         let Ok(Ok(stream)) = timeout(ROUND_TRIP_TIMEOUT, self.open_for_http1(address)).await else {
             return false;
         };

@@ -10,9 +10,8 @@ use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard};
 use std::{fs, io};
 
+use kvorum_datadir::is_initialized;
 use kvorum_options::MemberOptions;
-
-use crate::directory::is_initialized;
 
 /// The file in the data directory, with one address per line. It exists only while there are such peers.
 const FILE: &str = "fixtures/plaintext-peers";

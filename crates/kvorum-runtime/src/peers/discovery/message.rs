@@ -7,11 +7,11 @@ use kvorum_replica::discovery::{Content, DiskState, PeerReport};
 use tonic::Status;
 
 /// A number of 16 bytes; 0 for any other length.
-pub(crate) fn number(bytes: &[u8]) -> u128 {
+pub fn number(bytes: &[u8]) -> u128 {
     bytes.try_into().map_or(0, u128::from_be_bytes)
 }
 
-pub(crate) fn encode(name: String, standing: PeerReport) -> SurveyResponse {
+pub fn encode(name: String, standing: PeerReport) -> SurveyResponse {
     let (holding, uuid) = match standing.holding {
         DiskState::Nothing => (wire::Holding::Nothing, 0),
         DiskState::Memory => (wire::Holding::Memory, 0),
@@ -47,7 +47,7 @@ pub(crate) fn encode(name: String, standing: PeerReport) -> SurveyResponse {
 
 /// # Errors
 /// The answer lacks a field that every binary from the [`floor`] on sends.
-pub(crate) fn decode(answer: SurveyResponse) -> Result<PeerReport, Status> {
+pub fn decode(answer: SurveyResponse) -> Result<PeerReport, Status> {
     if answer.replaces.is_empty() {
         return Err(Status::failed_precondition(floor::refusal(&answer.name)));
     }

@@ -6,13 +6,13 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use kvorum_api::clock;
 use kvorum_model::Command;
 use kvorum_replica::history::{Provenance, Witness};
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 
 use super::{exchange, has_quorum};
-use crate::clock;
 use crate::peers::Shared;
 use crate::peers::dial::ROUND_TRIP_TIMEOUT;
 use crate::peers::questions::ask_all;

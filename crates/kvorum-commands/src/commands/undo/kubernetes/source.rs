@@ -11,13 +11,12 @@ use kvorum_cli::scratch::Scratch;
 use kvorum_client::proto::etcd::RangeRequest;
 use kvorum_client::proto::v1::{ChangesRequest, MomentRequest, Version};
 use kvorum_client::{Client, Error, ErrorKind};
+use kvorum_lifecycle::restore::{ChangeLog, ChangeQuery};
 use kvorum_options::backup::BackupMoment;
-use kvorum_runtime::restore::{ChangeLog, ChangeQuery};
 
-use super::READS_AT_ONCE;
 use super::keys::Namespace;
 use super::lives::Lives;
-use super::object;
+use super::{READS_AT_ONCE, object};
 use crate::commands::backup::{self, failure};
 use crate::commands::undo::{UndoArgs, backed, resolve, saved};
 use crate::inspect::words::below;
@@ -251,7 +250,7 @@ impl LifeReader<'_> {
             value_bytes_max: usize::MAX,
         };
         let scratch = Scratch::within(&std::env::temp_dir())?;
-        let read = progress::shown(|progress| -> Result<_, kvorum_runtime::restore::Error> {
+        let read = progress::shown(|progress| -> Result<_, kvorum_lifecycle::restore::Error> {
             let mut log = ChangeLog::open(query, Some(&since), &end, scratch.path(), progress)?;
             let mut lives = Lives::new(self.namespace_key.clone(), log.first - 1);
             while let Some(page) = log.next_page(progress)? {
