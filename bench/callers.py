@@ -24,11 +24,11 @@ PATIENCE = 90.0
 
 
 def build_go() -> None:
-    subprocess.run([f"{ROOT}/tools/go", "build", "-C", f"{ROOT}/clients/go", "-o", GO_CALLER, "./caller"], check=True)
+    subprocess.run([f"{ROOT}/tools/go", "build", "-C", f"{ROOT}/tests/clients/go", "-o", GO_CALLER, "./caller"], check=True)
 
 
 def build_java_and_python() -> None:
-    subprocess.run([f"{ROOT}/clients/java/build"], check=True)
+    subprocess.run([f"{ROOT}/tests/clients/java/build"], check=True)
     install("python-client")
 
 
@@ -42,7 +42,7 @@ def java(endpoints: str, timeout_ms: int) -> list[str]:
 
 
 def python(endpoints: str, timeout_ms: int) -> list[str]:
-    program = [f"{TOOLS}/python-client/bin/python", f"{ROOT}/clients/python/caller.py"]
+    program = [f"{TOOLS}/python-client/bin/python", f"{ROOT}/tests/clients/python/caller.py"]
     return [*program, endpoints, str(timeout_ms), str(INTERVAL_MS)]
 
 

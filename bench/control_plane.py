@@ -80,7 +80,7 @@ class Store(Cluster):
 
     @contextlib.contextmanager
     def connected(self, load: str) -> Generator[subprocess.Popen[str]]:
-        """Yields a client that is ready to start its load. clients/go/load describes the dialogue."""
+        """Yields a client that is ready to start its load. tests/clients/go/load describes the dialogue."""
         identity = [f"-cacert={self.certs}/ca.crt", f"-cert={self.certs}/root.crt", f"-key={self.certs}/root.key"]
         command = [GO_LOAD, f"-endpoints={self.endpoints()}", *identity, *load.split()]
         with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as client:
@@ -105,7 +105,7 @@ class Store(Cluster):
 
 
 def prepare(kvorum: str, directory: str) -> None:
-    subprocess.run([f"{ROOT}/tools/go", "build", "-C", f"{ROOT}/clients/go", "-o", GO_LOAD, "./load"], check=True)
+    subprocess.run([f"{ROOT}/tools/go", "build", "-C", f"{ROOT}/tests/clients/go", "-o", GO_LOAD, "./load"], check=True)
     for subject in (["member", "node"], ["client", "root"]):
         subprocess.run([kvorum, "cert", *subject, f"--dir={directory}/certs"], check=True, capture_output=True)
 

@@ -15,7 +15,7 @@ SCATTERED = 104_729
 
 @dataclass(frozen=True)
 class Step:
-    """Requests of one kind, which clients/go/steps sends. A step without a row only prepares later ones."""
+    """Requests of one kind, which tests/clients/go/steps sends. A step without a row only prepares later ones."""
 
     row: str
     kind: Kind

@@ -1,4 +1,4 @@
-"""Runs the steps of a shape on one member, with the Go client in clients/go/steps."""
+"""Runs the steps of a shape on one member, with the Go client in tests/clients/go/steps."""
 
 import dataclasses
 import json
@@ -23,7 +23,7 @@ class Timing:
 
 
 def build_client() -> None:
-    subprocess.run([f"{ROOT}/tools/go", "build", "-C", f"{ROOT}/clients/go", "-o", CLIENT, "./steps"], check=True)
+    subprocess.run([f"{ROOT}/tools/go", "build", "-C", f"{ROOT}/tests/clients/go", "-o", CLIENT, "./steps"], check=True)
 
 
 def drop_from_page_cache(directory: str) -> None:

@@ -64,7 +64,7 @@ jobs:
       - uses: actions/cache@v5
         with:
           path: target/tools
-          key: tools-${{ hashFiles('tools/tools.toml', 'tools/lint/package-lock.json', 'clients/node/package-lock.json') }}
+          key: tools-${{ hashFiles('tools/tools.toml', 'tools/lint/package-lock.json', 'tests/clients/node/package-lock.json') }}
           restore-keys: tools-
       # Another attempt of a release skips the steps that have passed.
       - if: inputs.release

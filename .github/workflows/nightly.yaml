@@ -27,7 +27,7 @@ jobs:
           persist-credentials: false
       - uses: ./.github/actions/python
       - run: tools/install procps
-      - run: tools/seeds/run --minutes 120
+      - run: tests/seeds/run --minutes 120
       - if: failure()
         uses: actions/upload-artifact@v7
         with:

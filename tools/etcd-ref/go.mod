@@ -1,7 +1,7 @@
 // The reference: the etcd that kvorum is compared with, unmodified. It is an ordinary dependency, pinned here and in
 // go.sum. 3.6 is the version that kvorum says it is; the newest patch of it is taken, because a bug that etcd has
 // mended is no difference to look at. To take another: `go get go.etcd.io/etcd/server/v3@v3.6.N && go mod tidy`.
-// gRPC, zap and what they import have the versions of etcdctl/go.mod and clients/go, so that they are compiled once.
+// gRPC, zap and what they import have the versions of etcdctl/go.mod and tests/clients/go, so that they are compiled once.
 module kvorum.invalid/tools/etcd-ref
 
 go 1.27.0

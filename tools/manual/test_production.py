@@ -198,7 +198,7 @@ class Production(unittest.TestCase):
         self.expect_value("hello")
 
     def rehearse_a_recovery(self):
-        """The machines stand in for new ones. `tools/operator/run --rehearsals` adds an original that still runs."""
+        """The machines stand in for new ones. `tests/operator/run --rehearsals` adds an original that still runs."""
         for machine in self.machines:
             machine.lose_disk()
             edits = "s/^initial-cluster/discover/; s,backups/second,backups/drill,"

@@ -1,4 +1,4 @@
-//! What an operator may do between a crash and the next start. `tools/kill` interrupts the operations at every point.
+//! What an operator may do between a crash and the next start. `tests/kill` interrupts the operations at every point.
 #![allow(clippy::unwrap_used)]
 
 use std::fs;

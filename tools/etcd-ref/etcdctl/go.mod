@@ -1,5 +1,5 @@
 // The etcdctl that `kvorum etcdctl` is compared with, unmodified. It is a module of its own because it is newer than the
-// reference server. Keep it at the version of clients/go: both then use the same compiled packages. To take another:
+// reference server. Keep it at the version of tests/clients/go: both then use the same compiled packages. To take another:
 // `go get go.etcd.io/etcd/etcdctl/v3@VERSION && go mod tidy`.
 module kvorum.invalid/tools/etcd-ref/etcdctl
 

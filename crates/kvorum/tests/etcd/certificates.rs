@@ -35,7 +35,7 @@ const SHARED: &str = r#"
     wait $!"#;
 
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn certificates_are_served_and_refused_as_by_etcd() {
     let top = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     shell(top.path(), SHARED).await;

@@ -60,7 +60,7 @@ async fn watch(server: &Server, start_revision: i64) -> Stream {
 /// At the compacted revision itself there are events, and the record before one is gone: kvorum once gave it, as
 /// long as it lay in memory.
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn an_event_at_the_compacted_revision_comes_without_the_record_before() {
     let (cluster, reference) = (Cluster::start(1, &[]).await, Reference::start(&[]).await);
     let mut all = Vec::new();
@@ -88,7 +88,7 @@ async fn an_event_at_the_compacted_revision_comes_without_the_record_before() {
 
 /// The answer says where one may begin, and nothing else: kvorum once gave a reason and its own revision, too.
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn a_watch_below_the_compaction_is_canceled_without_reason_or_revision() {
     let (cluster, reference) = (Cluster::start(1, &[]).await, Reference::start(&[]).await);
     let mut all = Vec::new();
@@ -114,7 +114,7 @@ async fn a_watch_below_the_compaction_is_canceled_without_reason_or_revision() {
 /// Meant to differ (`docs/api.md`): what the reference answers at a compacted revision is the hash that it took while
 /// it compacted there, of the state before. Above it both are the same.
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn hashes_at_compacted_revisions_are_of_what_is_left() {
     let (cluster, reference) = (Cluster::start(1, &[]).await, Reference::start(&[]).await);
     let [ours, theirs] = compacted_at_4(&cluster, &reference).await;

@@ -397,7 +397,7 @@ fn own_etcdctl(dir: &Path) -> PathBuf {
 }
 
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn etcdctl_says_the_same() {
     // etcdctl gives a login two seconds, which a busy machine can spend on a hash of the default cost.
     let cheap_hashes = "--bcrypt-cost=4";

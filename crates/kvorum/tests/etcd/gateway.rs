@@ -503,7 +503,7 @@ pub fn compared(call: &Call, (status, body): &(u16, String)) -> (u16, Value) {
 }
 
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn the_gateway_answers_alike() {
     // etcd has a quota unless told otherwise.
     let cluster = Cluster::start(1, &["--quota-bytes", "2GiB"]).await;

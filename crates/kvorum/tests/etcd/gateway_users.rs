@@ -231,7 +231,7 @@ fn of_callers() -> Vec<Call> {
 }
 
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn the_gateway_answers_alike_where_users_count() {
     let cluster = Cluster::start(1, &["--bcrypt-cost", "4"]).await;
     let reference = Reference::start(&["--bcrypt-cost=4"]).await;
@@ -352,7 +352,7 @@ async fn converse(address: &str, path: &str, token: Option<&str>, steps: &[Step]
 }
 
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn websockets_say_the_same() {
     use Step::*;
     let cluster = Cluster::start(1, &["--bcrypt-cost", "4"]).await;

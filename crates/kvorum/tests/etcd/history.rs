@@ -5,7 +5,7 @@ use crate::reference::Reference;
 
 /// etcd ignores a request for progress while a watcher catches up, and the command waited for the answer for ever.
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn history_of_a_key_in_etcd_ends() {
     let reference = Reference::start(&[]).await;
     for value in ["one", "two"] {

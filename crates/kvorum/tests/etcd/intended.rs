@@ -219,7 +219,7 @@ fn the_generator_leaves_out_what_differs() {
 }
 
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn intended_differences_are_still_there() {
     let cluster = Cluster::start(1, &[]).await;
     let reference = Reference::start(&[]).await;

@@ -76,7 +76,7 @@ fn requests() -> Vec<(&'static str, Request)> {
 }
 
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn limits_are_the_same() {
     let cluster = Cluster::start(1, &[]).await;
     let reference = Reference::start(&[]).await;

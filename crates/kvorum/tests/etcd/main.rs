@@ -2,7 +2,7 @@
 //! answered alike, field by field, revisions included.
 //!
 //! The reference is etcd itself (`tools/etcd-ref`). The tests that need it are ignored unless asked for;
-//! `tools/etcd-diff/run` builds it and asks for them. What is meant to differ stands, with its reason and a test
+//! `tests/etcd-diff/run` builds it and asks for them. What is meant to differ stands, with its reason and a test
 //! that it still differs, in [`intended`].
 //!
 //! - `KVORUM_DIFF_SEED` draws another sequence; `KVORUM_DIFF_STEPS` makes it longer, or cuts it short;

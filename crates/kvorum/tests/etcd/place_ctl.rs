@@ -98,7 +98,7 @@ fn join(dir: &Path, member: &mut Member, printed: &str, more: &[(&str, &str)]) {
 }
 
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn members_are_added_promoted_and_removed_by_etcdctl() {
     let (mut cluster, mut waiting) = cluster(4, 2, &[("max-learners", "1")]).await;
     let path = cluster.dir.path().to_owned();
@@ -221,7 +221,7 @@ async fn members_are_added_promoted_and_removed_by_etcdctl() {
 
 /// IDs, hashes and versions as the reference prints them for the same cluster.
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn a_copy_of_an_etcd_proves_itself_equal() {
     let (cluster, _) = cluster(1, 0, &[("compat-version", "3.5.21")]).await;
     let reference = Reference::start(&["--name=n1"]).await;
@@ -257,7 +257,7 @@ async fn a_copy_of_an_etcd_proves_itself_equal() {
 }
 
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn a_full_quota_stays_full_until_it_is_disarmed() {
     // The quota is passed with the first large value.
     let (cluster, _) = cluster(1, 0, &[("quota-backend-bytes", "262144")]).await;
@@ -290,7 +290,7 @@ async fn a_full_quota_stays_full_until_it_is_disarmed() {
 }
 
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn history_is_compacted_by_age_where_it_is_asked_for() {
     let (mut cluster, _) = cluster(3, 0, &[("auto-compaction-retention", "1s")]).await;
     let endpoints = cluster.endpoints(0).join(",");
@@ -328,7 +328,7 @@ async fn history_is_compacted_by_age_where_it_is_asked_for() {
 
 /// Of three members one is down: no change may cost the majority, unless nobody checks.
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn changes_that_would_cost_the_majority_are_refused() {
     let newcomer = "--peer-urls=http://127.0.0.1:1";
     for strict in ["true", "false"] {
@@ -378,7 +378,7 @@ async fn changes_that_would_cost_the_majority_are_refused() {
 }
 
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn etcdctl_calls_through_a_socket_in_the_file_system() {
     let (turn, dir) = (turn().await, directory());
     let socket = format!("unix://{}", dir.path().join("k.sock").display());
@@ -402,7 +402,7 @@ async fn etcdctl_calls_through_a_socket_in_the_file_system() {
 
 /// `--initial-advertise-peer-urls` counts at the beginning; where a member is, `member update` says. Its name may change.
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn a_member_is_moved_and_renamed() {
     let (mut cluster, _) = cluster(1, 0, &[]).await;
     let path = cluster.dir.path().to_owned();

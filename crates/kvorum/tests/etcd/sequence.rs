@@ -36,7 +36,7 @@ fn setting(name: &str, default: u64) -> u64 {
 }
 
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn the_same_requests_get_the_same_answers() {
     let seed = setting("KVORUM_DIFF_SEED", 1);
     let steps = kvorum_testkit::count_from("KVORUM_DIFF_STEPS", STEPS as u64) as usize;

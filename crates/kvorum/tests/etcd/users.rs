@@ -346,7 +346,7 @@ fn setting(name: &str, default: u64) -> u64 {
 }
 
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn users_get_the_same_answers() {
     let seed = setting("KVORUM_DIFF_SEED", 1);
     let steps = kvorum_testkit::count_from("KVORUM_DIFF_AUTH_STEPS", STEPS);
@@ -412,7 +412,7 @@ async fn users_get_the_same_answers() {
 }
 
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn nested_transaction_without_keys_needs_a_user() {
     let (mut pair, _cluster, _reference) = Pair::with(1).await;
     pair.enable().await;

@@ -1,4 +1,4 @@
-//! A standby of another kvorum, and the switches between the two. `tools/regions/run` does that at random, over a slow link.
+//! A standby of another kvorum, and the switches between the two. `tests/regions/run` does that at random, over a slow link.
 
 use std::path::{Path, PathBuf};
 

@@ -93,7 +93,7 @@ const INTENDED: &[(Row, i32, &str, i32)] = &[
 ];
 
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn the_intended_differences_of_etcdctl_still_differ() {
     let (_cluster, own, reference) = start().await;
     for (row, code, text, their_code) in INTENDED {
@@ -115,7 +115,7 @@ async fn the_intended_differences_of_etcdctl_still_differ() {
 }
 
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn both_etcdctls_wait_for_the_lock_and_the_leadership_of_the_other() {
     let (_cluster, own, reference) = start().await;
     for (first, second) in [(&own, &reference), (&reference, &own)] {
@@ -148,7 +148,7 @@ async fn both_etcdctls_wait_for_the_lock_and_the_leadership_of_the_other() {
 }
 
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn etcdctl_ends_when_its_lease_is_revoked() {
     let (_cluster, own, reference) = start().await;
     let check = async |side: &Side, name: &str| {
@@ -170,7 +170,7 @@ async fn etcdctl_ends_when_its_lease_is_revoked() {
 }
 
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn etcdctl_takes_watches_from_its_input() {
     let (_cluster, own, reference) = start().await;
     for format in ["simple", "json"] {
@@ -195,7 +195,7 @@ async fn etcdctl_takes_watches_from_its_input() {
 }
 
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn etcdctl_mirrors_keys_and_then_their_changes() {
     let (_cluster, own, reference) = start().await;
     for key in ["from/a", "from/b", "other"] {
@@ -229,7 +229,7 @@ async fn etcdctl_mirrors_keys_and_then_their_changes() {
 }
 
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn etcdctl_uses_a_socket_a_stream_and_a_token() {
     let (cluster, own, reference) = start().await;
     // More than fits into one part of a stream.
@@ -268,7 +268,7 @@ async fn etcdctl_uses_a_socket_a_stream_and_a_token() {
 }
 
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn etcdctl_reports_a_server_that_does_not_answer() {
     let (_cluster, own, reference) = start().await;
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -123,7 +123,7 @@ async fn started(count: usize) -> Cluster {
 }
 
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn a_cluster_that_is_killed_under_writes_is_adopted_with_every_acknowledged_write() {
     // A round mostly waits for elections.
     let every_other = async |first| {
@@ -269,7 +269,7 @@ async fn killed_under_writes(seed: u64) {
 }
 
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn kvorum_changes_nothing_beside_etcd_or_in_a_minority_until_it_is_forced() {
     let mut cluster = started(3).await;
     let (before, writer) = (ids(&cluster.members[0], None).await, cluster.members[0].client());
@@ -332,7 +332,7 @@ async fn kvorum_changes_nothing_beside_etcd_or_in_a_minority_until_it_is_forced(
 }
 
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn restored_directories_and_copies_are_adopted_only_if_that_is_safe() {
     let mut cluster = started(1).await;
     let (dir, data) = (cluster.dir.path().to_owned(), cluster.members[0].data_dir.clone());

@@ -1,6 +1,6 @@
 //! Data moves from etcd to kvorum and back: as a snapshot, by starting kvorum on etcd's directories, and through a standby.
 //!
-//! `KVORUM_MOVE_ROUNDS` repeats the random tests with other seeds. `tools/etcd-move/run` does that, also with other versions of etcd.
+//! `KVORUM_MOVE_ROUNDS` repeats the random tests with other seeds. `tests/etcd-move/run` does that, also with other versions of etcd.
 
 mod migration;
 mod snapshots;

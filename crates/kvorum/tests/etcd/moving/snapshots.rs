@@ -85,7 +85,7 @@ async fn save(member: &Member, file: &str) {
 }
 
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn random_histories_go_from_etcd_to_kvorum_and_back() {
     for seed in 0..rounds() {
         let (mut cluster, mut draw) = (planned(1).await, Draw::new(seed));

@@ -102,7 +102,7 @@ async fn promote(endpoints: &str, more: &[&str]) {
 }
 
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn a_standby_copies_a_random_history_and_takes_over_under_writes() {
     for seed in 0..rounds() {
         let (etcd, mut draw) = (source(1).await, Draw::new(seed));
@@ -253,7 +253,7 @@ fn deleting() -> kvorum_client::proto::etcd::TxnRequest {
 }
 
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn a_standby_of_three_outlives_leaders_and_a_cancelled_promotion() {
     let mut etcd = source(3).await;
     let theirs = client(&etcd.endpoints(0));
@@ -408,7 +408,7 @@ async fn a_standby_of_three_outlives_leaders_and_a_cancelled_promotion() {
 }
 
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn a_source_that_is_compacted_or_restored_stops_the_standby_unchanged() {
     let mut etcd = source(1).await;
     let (theirs, file) = (etcd.members[0].client(), etcd.dir.path().join("snapshot"));

@@ -1,4 +1,4 @@
-//! `undo` for objects of Kubernetes, from the history, the backup and a snapshot. `tools/operator/run --namespaces` adds real controllers.
+//! `undo` for objects of Kubernetes, from the history, the backup and a snapshot. `tests/operator/run --namespaces` adds real controllers.
 
 use std::collections::BTreeSet;
 

@@ -21,7 +21,7 @@ async fn etcdctl_as_root(member: &Member, line: &str) -> Ran {
 }
 
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn grants_and_passwords_that_the_database_lacks_keep_their_effect() {
     let mut cluster = started(1).await;
     // Only before there are users does it list its members to anybody. The connection is opened again by itself.

@@ -58,7 +58,7 @@ async fn assert_all_serve(cluster: &Cluster, value: &str) {
 }
 
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn a_member_that_differs_takes_the_data_of_the_majority() {
     let mut cluster = with_value().await;
     damage(&cluster.members[2], "balance=9000");
@@ -71,7 +71,7 @@ async fn a_member_that_differs_takes_the_data_of_the_majority() {
 }
 
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn without_a_majority_members_wait_unfenced_until_one_is_chosen() {
     let mut cluster = with_value().await;
     damage(&cluster.members[0], "balance=7000");
@@ -94,7 +94,7 @@ async fn without_a_majority_members_wait_unfenced_until_one_is_chosen() {
 }
 
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn a_member_that_the_alarm_names_founds_only_if_it_is_chosen() {
     let mut cluster = started(1).await;
     let alarm = AlarmMember {

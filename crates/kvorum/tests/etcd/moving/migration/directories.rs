@@ -36,7 +36,7 @@ async fn unswap(data: &Path, flags: &[&str]) -> Ran {
 }
 
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn etcd_refuses_new_restored_and_older_directories() {
     let mut cluster = planned(1).await;
     let data = cluster.members[0].data_dir.clone();
@@ -72,7 +72,7 @@ async fn etcd_refuses_new_restored_and_older_directories() {
 }
 
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn unswap_keeps_both_copies_and_allows_another_swap() {
     for wal in [None, Some("m1/wal"), Some("elsewhere")] {
         let mut cluster = planned(1).await;
@@ -110,7 +110,7 @@ async fn unswap_keeps_both_copies_and_allows_another_swap() {
 }
 
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn unswap_checks_first_and_completes_an_interrupted_run() {
     let mut cluster = started(1).await;
     let data = cluster.members[0].data_dir.clone();
@@ -161,7 +161,7 @@ async fn unswap_and_choose_name_a_missing_directory() {
 }
 
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn unswap_on_some_members_founds_no_second_cluster() {
     let mut cluster = started(3).await;
     for member in &mut cluster.members {
@@ -192,7 +192,7 @@ async fn unswap_on_some_members_founds_no_second_cluster() {
 }
 
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn missing_database_is_refused_until_etcd_has_built_it_again() {
     let mut cluster = started(1).await;
     put(&cluster, "key").await;
@@ -233,7 +233,7 @@ fn mounted(data: &Path, mounts: &str, command: &tokio::process::Command) -> toki
 
 #[cfg(target_os = "linux")]
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn mount_points_work_and_unsuitable_ones_are_refused_before_the_fence() {
     let mut cluster = started(1).await;
     let data = cluster.members[0].data_dir.clone();

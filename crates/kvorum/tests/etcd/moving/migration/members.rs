@@ -82,7 +82,7 @@ pub async fn leave_pending(
 }
 
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn refused_and_updated_learners_get_no_vote() {
     // The changes are in the log, or in a snapshot.
     for writes in [0, 160] {
@@ -109,7 +109,7 @@ async fn refused_and_updated_learners_get_no_vote() {
 }
 
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn a_removal_that_was_never_committed_blocks_no_majority() {
     let mut cluster = started(3).await;
     let old = leader(&cluster).await;
@@ -146,7 +146,7 @@ async fn a_removal_that_was_never_committed_blocks_no_majority() {
 }
 
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn the_list_of_members_outranks_stale_flags() {
     let mut cluster = started(3).await;
     for member in &mut cluster.members {
@@ -187,7 +187,7 @@ async fn the_list_of_members_outranks_stale_flags() {
 }
 
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn neither_a_swap_nor_a_forced_one_lowers_the_term() {
     for flags in [&[][..], &["--force-new-cluster"]] {
         let mut cluster = planned(1).await;
@@ -208,7 +208,7 @@ async fn neither_a_swap_nor_a_forced_one_lowers_the_term() {
 }
 
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn voter_that_never_started_and_is_needed_must_first_run_as_etcd() {
     let mut cluster = started(1).await;
     let added = Member::new("m2", cluster.dir.path(), &[]);

@@ -27,7 +27,7 @@ async fn is_refused(endpoint: &str, words: &str) {
 }
 
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn restarts_cost_no_hash_and_a_request_costs_one() {
     let mut etcd = source(1).await;
     let theirs = etcd.members[0].client();
@@ -60,7 +60,7 @@ async fn restarts_cost_no_hash_and_a_request_costs_one() {
 }
 
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn restored_source_with_the_same_last_changes_is_found_by_its_term() {
     let mut etcd = source(1).await;
     let file = etcd.dir.path().join("snapshot");
@@ -90,7 +90,7 @@ async fn restored_source_with_the_same_last_changes_is_found_by_its_term() {
 }
 
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn source_that_was_compacted_at_zero_or_at_its_newest_revision_is_promoted() {
     for compacted in [0, 3] {
         let etcd = source(1).await;
@@ -105,7 +105,7 @@ async fn source_that_was_compacted_at_zero_or_at_its_newest_revision_is_promoted
 }
 
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn deletion_that_a_compaction_hides_from_the_watch_is_not_missed() {
     let etcd = source(1).await;
     let theirs = etcd.members[0].client();
@@ -132,7 +132,7 @@ async fn deletion_that_a_compaction_hides_from_the_watch_is_not_missed() {
 }
 
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn source_near_its_quota_is_refused_or_stays_fenced() {
     let etcd = source_with(&["--quota-backend-bytes=1000000"]).await;
     let theirs = etcd.members[0].client();
@@ -153,7 +153,7 @@ async fn source_near_its_quota_is_refused_or_stays_fenced() {
 }
 
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn standby_above_its_quota_is_not_promoted() {
     let etcd = source(1).await;
     let theirs = etcd.members[0].client();
@@ -164,7 +164,7 @@ async fn standby_above_its_quota_is_not_promoted() {
 }
 
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn promotion_ends_the_linearizable_reads_of_other_standbys_and_old_copies() {
     let etcd = source(1).await;
     etcd.members[0].client().put("key", "old").await.unwrap();
@@ -202,7 +202,7 @@ async fn promotion_ends_the_linearizable_reads_of_other_standbys_and_old_copies(
 }
 
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn first_member_without_its_disk_founds_no_second_standby() {
     let etcd = source(1).await;
     let mut first = start_standby("first", &etcd, &["--open-join"]);
@@ -227,7 +227,7 @@ async fn first_member_without_its_disk_founds_no_second_standby() {
 }
 
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn expired_tokens_are_renewed_for_a_hash() {
     let key = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&key, "a key for this test").unwrap();
@@ -255,7 +255,7 @@ async fn expired_tokens_are_renewed_for_a_hash() {
 }
 
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn backlog_arrives_in_fragments_of_whole_revisions() {
     const REVISIONS: usize = 8;
     let etcd = source(1).await;
@@ -291,7 +291,7 @@ async fn backlog_arrives_in_fragments_of_whole_revisions() {
 }
 
 #[tokio::test]
-#[ignore = "needs the reference: tools/etcd-diff/run"]
+#[ignore = "needs the reference: tests/etcd-diff/run"]
 async fn fence_outlasts_a_restart_of_a_source_that_replays_a_disarmed_nospace() {
     let mut etcd = source(1).await;
     let theirs = etcd.members[0].client();

@@ -1,1 +1,0 @@
-../../../kvorum-api/src/port/authority/fields.rs

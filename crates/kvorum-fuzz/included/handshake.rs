@@ -1,1 +1,0 @@
-../../kvorum-runtime/src/peers/handshake.rs

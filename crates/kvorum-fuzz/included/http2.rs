@@ -1,1 +1,0 @@
-../../kvorum-bench/src/http2.rs

@@ -1,1 +1,0 @@
-../../kvorum-bench/src/message.rs

@@ -1,1 +1,0 @@
-../../kvorum-server/tests/services/replica.rs

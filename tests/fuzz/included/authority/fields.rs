@@ -1,0 +1,1 @@
+../../../../crates/kvorum-api/src/port/authority/fields.rs

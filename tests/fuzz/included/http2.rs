@@ -1,0 +1,1 @@
+../../../crates/kvorum-bench/src/http2.rs

@@ -1,0 +1,1 @@
+../../../crates/kvorum-runtime/src/peers/refusals.rs

@@ -1,0 +1,1 @@
+../../../crates/kvorum-server/tests/services/replica.rs
