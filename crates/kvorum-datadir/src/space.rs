@@ -13,9 +13,9 @@ use crate::InputSender;
 /// The free space that the log or the store needs to recover from a full disk.
 pub struct Need {
     /// An upper bound on the free bytes needed.
-    pub(crate) bytes: u64,
+    pub bytes: u64,
     /// The directory on the full disk.
-    pub(crate) dir: PathBuf,
+    pub dir: PathBuf,
 }
 
 impl Need {

@@ -12,17 +12,13 @@ use kvorum_datadir::StartError;
 use kvorum_options::{AuthToken, MemberOptions};
 use kvorum_runtime::ending::{End, Restart, ServeError};
 use kvorum_runtime::listeners::Listeners;
-use kvorum_runtime::member::availability::{
-    Availability, {self},
-};
+use kvorum_runtime::member::availability::{self, Availability};
 use kvorum_runtime::member::{BuildRoutes, Member, drain};
 use kvorum_runtime::threads::{compactor, settings_log, standby};
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
-use crate::bootstrap::{
-    StartContext, Started, discovery, {self},
-};
+use crate::bootstrap::{self, StartContext, Started, discovery};
 
 /// How long a stopping leader waits for another member to take over leadership.
 const HANDOVER: Duration = Duration::from_secs(2);

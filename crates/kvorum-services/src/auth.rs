@@ -20,8 +20,8 @@ use kvorum_api::member::access::reads::blocking;
 use kvorum_api::rpc;
 use kvorum_model::{Access, AuthCommand, Command, Error, KeyRange, Permission, Reply, Secret};
 use kvorum_mvcc::AuthState;
+use kvorum_proto::authpb;
 use kvorum_proto::authpb::permission::Type;
-use kvorum_proto::authpb::{self};
 use kvorum_proto::{Outcome, etcdserverpb as pb, refused, status_of};
 use tonic::{Request, Response, Status};
 

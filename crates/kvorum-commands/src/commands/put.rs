@@ -11,9 +11,9 @@ use kvorum_cli::help::example;
 use kvorum_cli::moment::parse_revision;
 use kvorum_cli::records::record::{Record, revision};
 use kvorum_cli::{password, stdin};
+use kvorum_client::proto::etcd;
 use kvorum_client::proto::etcd::request_op::Request;
 use kvorum_client::proto::etcd::response_op::Response;
-use kvorum_client::proto::etcd::{self};
 use kvorum_client::{Client, Condition, Error, KeyValue, Op, Txn};
 use serde_json::json;
 

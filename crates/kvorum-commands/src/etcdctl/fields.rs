@@ -3,8 +3,8 @@
 use std::fmt::Display;
 use std::io::{self, Write};
 
+use kvorum_client::proto::etcd;
 use kvorum_client::proto::etcd::response_op::Response;
-use kvorum_client::proto::etcd::{self};
 use kvorum_client::proto::mvcc::KeyValue;
 
 use crate::etcdctl::print::{Format, Printer};

@@ -3,8 +3,8 @@
 use std::io::{self, Write};
 
 use kvorum_cli::print::Output;
+use kvorum_client::proto::etcd;
 use kvorum_client::proto::etcd::response_op::Response;
-use kvorum_client::proto::etcd::{self};
 use kvorum_client::proto::mvcc::KeyValue;
 use prost::Message;
 

@@ -131,10 +131,10 @@ impl fmt::Display for History {
     }
 }
 
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 impl History {
     /// A cluster before its first election.
-    pub(crate) fn blank(cluster: u128) -> History {
+    pub fn blank(cluster: u128) -> History {
         History {
             cluster,
             revision: 1,
@@ -144,7 +144,7 @@ impl History {
     }
 
     /// The history after one more term, in which the process `leader` has made so many writes.
-    pub(crate) fn then(&self, leader: u64, writes: u64) -> History {
+    pub fn then(&self, leader: u64, writes: u64) -> History {
         let mut next = self.clone();
         let term = self.term.unwrap_or(0) + 1;
         next.term = Some(term);

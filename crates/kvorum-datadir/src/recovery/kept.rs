@@ -9,9 +9,7 @@ use kvorum_api::condition::detail_about;
 use kvorum_options::MemberOptions;
 
 use super::history::{History, Surplus};
-use super::journal::{
-    Dataset, Journal, recovery_of, {self},
-};
+use super::journal::{self, Dataset, Journal, recovery_of};
 use crate::{aside, cluster_in};
 
 const SUMMARY: &str = "summary";

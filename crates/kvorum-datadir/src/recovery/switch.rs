@@ -9,9 +9,7 @@ use std::path::{Path, PathBuf};
 use kvorum_mvcc::FEATURE_LEVEL;
 use kvorum_options::MemberOptions;
 
-use super::journal::{
-    Journal, {self},
-};
+use super::journal::{self, Journal};
 use super::protocol::{Recovery, Uuid};
 use crate::claim::Claim;
 use crate::moves::{create_dir, crosses_mount, entries_named, rename};

@@ -25,7 +25,7 @@ use kvorum_replica::discovery::DiskState;
 use kvorum_replica::discovery::Obstacle::{AllLost, NoPermission, OtherCluster};
 use kvorum_replica::history::History;
 use kvorum_replica::start::{
-    Backup, Caller, Evidence, InboundPeer, Invitation, Obstacle, OnDisk, Origin, Peer, Step, Wish, {self},
+    self, Backup, Caller, Evidence, InboundPeer, Invitation, Obstacle, OnDisk, Origin, Peer, Step, Wish,
 };
 use kvorum_runtime::member::Recovered;
 

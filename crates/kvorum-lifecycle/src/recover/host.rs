@@ -14,9 +14,7 @@ use kvorum_datadir::claim::Claim;
 use kvorum_datadir::moves::create_dir;
 use kvorum_datadir::placement::RECOVERY;
 use kvorum_datadir::places::Places;
-use kvorum_datadir::recovery::journal::{
-    Journal, LOCK, VISIT, {self},
-};
+use kvorum_datadir::recovery::journal::{self, Journal, LOCK, VISIT};
 use kvorum_datadir::recovery::protocol::Uuid;
 use kvorum_datadir::recovery::{leftovers, switch};
 use kvorum_datadir::{StartError, incarnation, read_identity};

@@ -9,9 +9,7 @@ use kvorum_datadir::claim::Claim;
 use kvorum_datadir::identity::Identity;
 use kvorum_datadir::moves::remove_file;
 use kvorum_datadir::places::Layout;
-use kvorum_datadir::recovery::journal::{
-    ATTEND, Dataset, Journal, PROPOSAL, {self},
-};
+use kvorum_datadir::recovery::journal::{self, ATTEND, Dataset, Journal, PROPOSAL};
 use kvorum_datadir::recovery::protocol::{Objection, Recovery, Standing, Step, Uuid, next};
 use kvorum_datadir::recovery::{kept, leftovers, switch};
 use kvorum_datadir::{StartError, aside, incarnation};

@@ -303,8 +303,14 @@ fn usage_adds_up_live_keys_and_history_also_after_a_restart() {
         }
         let mut calls = (0..10_000).map(|_| world.inspector().usage(scope, 3).unwrap());
         let usage = calls.find(|usage| !usage.is_history_partial).unwrap();
-        assert_eq!(usage.total.live_bytes, sizes.values().map(|size| size.0).sum());
-        assert_eq!(usage.total.history_bytes, sizes.values().map(|size| size.1).sum());
+        assert_eq!(
+            usage.total.live_bytes,
+            sizes.values().map(|size| size.0).sum::<u64>()
+        );
+        assert_eq!(
+            usage.total.history_bytes,
+            sizes.values().map(|size| size.1).sum::<u64>()
+        );
         for child in &usage.children {
             assert_eq!((child.live_bytes, child.history_bytes), sizes[&*child.path]);
         }

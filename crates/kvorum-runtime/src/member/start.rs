@@ -41,9 +41,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 
 use super::{Member, activity, stored};
-use crate::backup::{
-    Backed, RunningBackup, {self},
-};
+use crate::backup::{self, Backed, RunningBackup};
 use crate::ending::{End, ServeError};
 use crate::inbox::{Notice, NoticeSender};
 use crate::listeners::expiry;

@@ -17,9 +17,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use kvorum_api::metrics::Transfers;
 use kvorum_datadir::claim::Anchors;
-use kvorum_mvcc::lsm::{
-    Installer, {self},
-};
+use kvorum_mvcc::lsm::{self, Installer};
 use kvorum_mvcc::{LsmStore, Reader, SnapshotError, SnapshotReader, SnapshotSink, StateMachine, Store};
 use kvorum_proto::kvorum::v1::{SnapshotChunk, SnapshotDone, SnapshotOffer};
 use kvorum_raft::{Configuration, LogId, Message, MessageBody, SnapshotMeta};

@@ -113,7 +113,6 @@ pub fn methods() -> Vec<(&'static str, May, Vec<u8>)> {
             Needs::User => Known,
             Needs::Keys => OfKey,
             Needs::Admin => Admin,
-            other => panic!("say who has {other:?}"),
         };
         let name = &*row.full_name().leak();
         (name, may, requests.remove(name).unwrap_or_default())

@@ -3,10 +3,10 @@
 use kvorum_options::CompatOptions;
 use kvorum_proto::etcdserverpb::RangeRequest;
 use kvorum_proto::etcdserverpb::kv_client::KvClient;
+use kvorum_proto::kv;
 use kvorum_proto::kv::kv_store_client::KvStoreClient;
-use kvorum_proto::kv::{self};
+use kvorum_proto::kv_pb;
 use kvorum_proto::kv_pb::kv_service_client::KvServiceClient;
-use kvorum_proto::kv_pb::{self};
 use kvorum_replica::ReadFailure;
 
 use crate::etcd_kv::put;

@@ -77,7 +77,6 @@ impl Command {
             Action::Reconnect { member } => (Change::Reconnect, member),
             Action::LoseDisks => return Ok(Command::LoseDisks),
             Action::Sample => return Ok(Command::Sample),
-            _ => return Err(format!("the demo does not support {action:?}")),
         };
         Ok(Command::Member(change, number(member, members)?))
     }

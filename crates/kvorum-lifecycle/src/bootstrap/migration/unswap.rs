@@ -10,9 +10,7 @@ use kvorum_datadir::member_folder::refuse_two_roots;
 use kvorum_datadir::moves::{
     create_dir, entries_named, move_files_into, move_into, remove_file, remove_if_empty, rename,
 };
-use kvorum_datadir::table::{
-    ETCD_BACKUP, IDENTITY, LOCK, UNSWAPPING, {self},
-};
+use kvorum_datadir::table::{self, ETCD_BACKUP, IDENTITY, LOCK, UNSWAPPING};
 use kvorum_datadir::{aside, fence, read_identity};
 use kvorum_model::Revision;
 use kvorum_replica::migration::Rank;

@@ -6,9 +6,7 @@ use kvorum_options::{Key, MemberOptions, Spelling};
 use kvorum_replica::start::{Answer, Evidence, Obstacle, Peer, Refusal};
 
 use super::volume::Volume;
-use crate::bootstrap::discovery::{
-    Discovery, {self},
-};
+use crate::bootstrap::discovery::{self, Discovery};
 use crate::bootstrap::initial::ASKING;
 use crate::bootstrap::join_failures::each_once;
 

@@ -9,9 +9,7 @@ use kvorum_datadir::contents::Contents;
 use kvorum_datadir::identity::Identity;
 use kvorum_datadir::member_folder::{Vanished, had_unnoted_fence, vanished_advice};
 use kvorum_datadir::notes::{MET_OTHER, MetOther, Notes, REMOVED, REMOVED_ID, USED};
-use kvorum_datadir::placement::{
-    refuse_nested_cluster, refuse_unfinished_restore, {self},
-};
+use kvorum_datadir::placement::{self, refuse_nested_cluster, refuse_unfinished_restore};
 use kvorum_datadir::places::{Layout, Places};
 use kvorum_datadir::table::{IDENTITY, LOCK};
 use kvorum_datadir::{StartError, aside, read_identity};
@@ -19,9 +17,7 @@ use kvorum_options::MemberOptions;
 use kvorum_replica::discovery::{Content, DiskState, Evidence, Owner};
 use kvorum_replica::history::History;
 use kvorum_replica::start::{Files, Invitation, OnDisk, Wish};
-use kvorum_runtime::member::stored::{
-    StoredReplica, {self},
-};
+use kvorum_runtime::member::stored::{self, StoredReplica};
 
 use super::founded_file;
 use crate::bootstrap::{evidence, initial};

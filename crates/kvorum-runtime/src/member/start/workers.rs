@@ -28,9 +28,7 @@ use crate::threads::free_space::report_free_space;
 use crate::threads::full_peers;
 use crate::threads::log::{FetchWork, LogWork, run_reader, run_writer};
 use crate::threads::log_metrics::LogMetrics;
-use crate::threads::replica::{
-    Outlets, {self},
-};
+use crate::threads::replica::{self, Outlets};
 use crate::threads::scrub::Scrubber;
 use crate::threads::timer::Timer;
 

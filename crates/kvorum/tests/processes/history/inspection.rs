@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use kvorum_client::proto::etcd;
+use kvorum_client::proto::v1;
 use kvorum_client::proto::v1::undo_step::Verdict;
-use kvorum_client::proto::v1::{self};
 use kvorum_testkit::check::timeline::{Found, Read};
 use kvorum_testkit::check::{Event, KeyRange};
 use prost::Message;

@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use kvorum_client::Error;
+use kvorum_client::proto::etcd;
 use kvorum_client::proto::etcd::request_op::Request;
 use kvorum_client::proto::etcd::response_op::Response;
-use kvorum_client::proto::etcd::{self};
 use kvorum_client::proto::v1;
 use kvorum_proto::Outcome;
 use kvorum_testkit::check::timeline::{Call, Found, Read, Step};

@@ -1,10 +1,10 @@
 //! Converts the checker's steps to etcd's requests, and etcd's answers to the checker's results.
 
 use bytes::Bytes;
+use kvorum_client::proto::etcd;
 use kvorum_client::proto::etcd::compare::{CompareTarget, TargetUnion};
 use kvorum_client::proto::etcd::request_op::Request;
 use kvorum_client::proto::etcd::response_op::Response;
-use kvorum_client::proto::etcd::{self};
 use kvorum_client::proto::mvcc;
 use kvorum_testkit::check::timeline::{Call, Found, Read, Step};
 use kvorum_testkit::check::{Event, Guard, KeyRange, Kv};
@@ -54,7 +54,6 @@ pub fn request(step: &Step) -> Request {
                 prev_kv,
             })
         }
-        _ => unreachable!("no client sends {step:?}"),
     }
 }
 

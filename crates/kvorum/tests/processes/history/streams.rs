@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use kvorum_client::proto::etcd;
 use kvorum_client::proto::etcd::response_op::Response;
 use kvorum_client::proto::etcd::watch_request::RequestUnion;
-use kvorum_client::proto::etcd::{self};
 use kvorum_client::proto::mvcc;
 use kvorum_mvcc::MemStore;
 use kvorum_testkit::check::timeline::{Call, Found, Read, Step};
