@@ -12,12 +12,12 @@ use std::time::Duration;
 
 use kvorum_api::clock;
 use kvorum_mvcc::lsm::LostFile;
-use kvorum_wal::disk::{Disk, LockError, RealDisk, RealLock};
+use kvorum_wal::disk::RealLock;
 
 use super::member_folder::refuse_two_roots;
 use super::places::{Part, Places};
-use super::table::{LOCK, MEMBER};
-use super::{ChangeError, aside, discard, install};
+use super::table::MEMBER;
+use super::{ChangeError, aside, discard, install, lock};
 use crate::StartError;
 
 /// The log and the store check before their own writes, so this only decides how soon the member exits.
@@ -103,7 +103,7 @@ impl Claim {
         anchors
             .add(&dir)
             .map_err(|error| ChangeError::Io(error).at_start(&dir))?;
-        let _lock = Arc::new(lock(&dir)?);
+        let _lock = Arc::new(lock::take(&dir)?);
 
         let mut claim = Claim {
             anchors,
@@ -137,16 +137,4 @@ impl Claim {
         self.anchors.check()?;
         Ok(self.places.with(Places::at(&self.places.data).layout))
     }
-}
-
-/// Keeps other processes away from a data directory.
-fn lock(dir: &Path) -> Result<RealLock, StartError> {
-    let dir = dir.to_owned();
-    RealDisk.lock(&dir.join(LOCK)).map_err(|error| match error {
-        LockError::Held { pid } => StartError::InUse { dir, pid },
-        LockError::Io(error) => StartError::Directory {
-            dir,
-            why: format!("cannot be locked: {error}; make this user its owner"),
-        },
-    })
 }

@@ -13,7 +13,7 @@ pub(crate) const VOTE: &str = "vote";
 /// Space that the log has reserved for its next vote.
 pub(crate) const VOTE_SPARE: &str = "vote.tmp";
 pub(crate) const DISCARDING: &str = "discarding";
-pub const LOCK: &str = "lock";
+pub(crate) const LOCK: &str = "lock";
 /// The directory in which etcd keeps all of its files.
 pub const MEMBER: &str = "member";
 /// The name of a root in [`MEMBER`].

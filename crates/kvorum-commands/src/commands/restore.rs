@@ -156,7 +156,7 @@ pub(crate) fn backup_location(source: &Path) -> Option<&str> {
     let is_of_backup = |path: PathBuf| path.ends_with("kvorum-backup.json") || path.join("bases").is_dir();
     let is_backup = entries.flatten().any(|entry| is_of_backup(entry.path()));
     // A member may write its backup into its data directory.
-    let is_member = source.join("identity").exists() || kvorum_datadir::is_initialized(source);
+    let is_member = kvorum_datadir::places::Places::at(source).has_identity();
     (is_backup && !is_member).then_some(location)
 }
 

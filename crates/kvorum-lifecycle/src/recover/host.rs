@@ -228,7 +228,7 @@ impl Drop for Host {
         let dir = &self.options.data_dir;
         if self.is_stopped() && !Places::at(dir).has_identity() {
             // The operator may want to restore into the directory next, and would be told if it is not empty.
-            let _ = std::fs::remove_file(dir.join("lock"));
+            let _ = kvorum_datadir::lock::remove(dir);
         }
     }
 }

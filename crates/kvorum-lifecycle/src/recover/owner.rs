@@ -7,6 +7,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::Command;
 
+use kvorum_datadir::lock;
+
 /// Changes the user and the groups of this thread, and of those that it starts afterwards.
 pub(super) fn adopt(data_dir: &Path) -> Result<(), String> {
     if !rustix::process::geteuid().is_root() {
@@ -18,7 +20,7 @@ pub(super) fn adopt(data_dir: &Path) -> Result<(), String> {
     let entries = [
         nearest,
         data_dir.metadata().ok(),
-        data_dir.join("lock").symlink_metadata().ok(),
+        lock::path(&data_dir).symlink_metadata().ok(),
     ];
     let Some(owned) = entries.into_iter().flatten().find(|entry| entry.uid() != 0) else {
         return Ok(());
@@ -35,11 +37,7 @@ pub(super) fn adopt(data_dir: &Path) -> Result<(), String> {
 /// The member may reach its key or its backup only through a group. A running member also shows the groups from its unit.
 fn groups_of(user: u32, data_dir: &Path) -> Vec<u32> {
     let of_process = || {
-        let pid: u32 = std::fs::read_to_string(data_dir.join("lock"))
-            .ok()?
-            .trim()
-            .parse()
-            .ok()?;
+        let pid = lock::holder(data_dir)?;
         groups_in_status(
             &std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?,
             user,

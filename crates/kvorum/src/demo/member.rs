@@ -118,7 +118,7 @@ impl Member {
 
     /// Whether its data directory belongs to a cluster.
     pub fn has_data(&self) -> bool {
-        self.data_dir.join("identity").exists()
+        kvorum_datadir::places::Places::at(&self.data_dir).has_identity()
     }
 
     /// Deletes the data directory of a member that does not run.

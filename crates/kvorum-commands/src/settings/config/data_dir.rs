@@ -3,12 +3,13 @@
 use std::path::Path;
 
 use kvorum_cli::failure::Failure;
+use kvorum_datadir::places::Places;
 
 use super::{Configuration, Origin};
 
 /// Whether `dir` has the data of a member.
 pub(super) fn has_member(dir: &Path) -> bool {
-    dir.join("identity").exists() || dir.join("member/kvorum/identity").exists()
+    Places::at(dir).has_identity()
 }
 
 /// `default_of_id` is the directory that raft-kv-store's `--id` selects if no setting names another one.

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use kvorum_datadir::ownership;
+use kvorum_datadir::{lock, ownership};
 use kvorum_wal::{Disk, RealDisk};
 
 use super::files::Files;
@@ -26,7 +26,7 @@ pub(super) fn places(files: &Files) -> Result<(), String> {
                 .to_owned(),
         );
     }
-    for own in [&files.log, &files.store, &files.data.join("lock")] {
+    for own in [&files.log, &files.store, &lock::path(&files.data)] {
         ownership::check(own)?;
     }
     for dir in [

@@ -10,8 +10,8 @@ use kvorum_datadir::member_folder::refuse_two_roots;
 use kvorum_datadir::moves::{
     create_dir, entries_named, move_files_into, move_into, remove_file, remove_if_empty, rename,
 };
-use kvorum_datadir::table::{self, ETCD_BACKUP, IDENTITY, LOCK, UNSWAPPING};
-use kvorum_datadir::{aside, fence, read_identity};
+use kvorum_datadir::table::{self, ETCD_BACKUP, IDENTITY, UNSWAPPING};
+use kvorum_datadir::{aside, fence, lock, read_identity};
 use kvorum_model::Revision;
 use kvorum_replica::migration::Rank;
 use kvorum_wal::disk::{LockError, RealLock, inherit_owner, replace_file_durably};
@@ -120,7 +120,7 @@ impl Unswap {
         }
         fence::remove(&self.files.wal)?;
         fence::remove(&data.join("member/wal"))?;
-        remove_file(&data.join(LOCK))?;
+        lock::remove(data)?;
         remove_file(&data.join(UNSWAPPING))?;
         Ok(Some(self.aside).filter(|aside| aside.exists()))
     }
@@ -147,7 +147,7 @@ impl Unswap {
             table::is_small_file(name) || name.trim_end_matches(".tmp") == IDENTITY
         })?;
         move_files_into(&own, &self.aside)?;
-        remove_file(&files.log.join(LOCK))?;
+        lock::remove(&files.log)?;
         files.remove_empty_root()
     }
 
@@ -183,7 +183,7 @@ impl Unswap {
 
 /// Creates no file: the command may run as another user than the member.
 fn lock(data_dir: &Path) -> Result<Option<RealLock>, SwapError> {
-    let path = data_dir.join(LOCK);
+    let path = lock::path(data_dir);
     let lock = path.try_exists()?.then(|| RealDisk.lock(&path));
     lock.transpose().map_err(|error| match error {
         LockError::Held { .. } => SwapError::InUse,

@@ -8,12 +8,12 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use kvorum_api::clock;
-use kvorum_datadir::aside;
 use kvorum_datadir::identity::Identity;
 use kvorum_datadir::log_disk::LogDisk;
 use kvorum_datadir::member_folder::refuse_two_roots;
 use kvorum_datadir::places::Places;
 use kvorum_datadir::reopen::apply_log;
+use kvorum_datadir::{aside, lock};
 use kvorum_model::{Revision, SkipEntry};
 use kvorum_mvcc::{LsmStore, StateMachine, lsm};
 use kvorum_options::MemberOptions;
@@ -168,7 +168,7 @@ fn identity_in(from: &Path) -> Result<Identity, Error> {
 /// Keeps the member in `from` from starting.
 fn lock(from: &Path) -> Result<Option<RealLock>, Error> {
     let lock = RealDisk
-        .lock_for_reading(&from.join("lock"))
+        .lock_for_reading(&lock::path(from))
         .map_err(|error| match error {
             LockError::Held { pid } => format!("process {pid} uses it; stop that member first"),
             LockError::Io(error) => format!("it cannot be locked: {error}"),

@@ -11,10 +11,10 @@ use kvorum_api::activity::now_ms;
 use kvorum_datadir::claim::Claim;
 use kvorum_datadir::identity::Identity;
 use kvorum_datadir::install::{FIRST_TERM, remove_stage};
-use kvorum_datadir::moves::{create_dir, remove_file, remove_if_empty};
+use kvorum_datadir::moves::{create_dir, remove_if_empty};
 use kvorum_datadir::places::{Layout, Places};
-use kvorum_datadir::table::{LOCK, MEMBER, RESTORING};
-use kvorum_datadir::{ChangeError, StartError, placement, read_identity};
+use kvorum_datadir::table::{MEMBER, RESTORING};
+use kvorum_datadir::{ChangeError, StartError, lock, placement, read_identity};
 use kvorum_mvcc::FEATURE_LEVEL;
 use kvorum_options::MemberOptions;
 use kvorum_wal::disk::{RealDisk, sync_parent};
@@ -115,7 +115,7 @@ fn install(claim: &Claim, stage: &Path, mut identity: Identity, layout: Layout) 
     claim.install(stage, layout, term)?;
     remove_stage(stage)?;
     // Scripts move `member` away, and then expect an empty directory.
-    Ok(remove_file(&claim.places()?.entry(LOCK))?)
+    Ok(lock::remove(&claim.places()?.data)?)
 }
 
 /// A term above all terms of the old cluster.
@@ -135,7 +135,7 @@ fn undo(claim: &Claim, stage: &Path, is_new: bool) -> Result<(), ChangeError> {
         claim.discard()?;
     }
     remove_stage(stage)?;
-    remove_file(&dir.join(LOCK))?;
+    lock::remove(&dir)?;
     if is_new {
         remove_if_empty(&dir.join(MEMBER))?;
         remove_if_empty(&dir)?;

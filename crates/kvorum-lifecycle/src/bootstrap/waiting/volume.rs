@@ -11,8 +11,8 @@ use kvorum_datadir::member_folder::{Vanished, had_unnoted_fence, vanished_advice
 use kvorum_datadir::notes::{MET_OTHER, MetOther, Notes, REMOVED, REMOVED_ID, USED};
 use kvorum_datadir::placement::{self, refuse_nested_cluster, refuse_unfinished_restore};
 use kvorum_datadir::places::{Layout, Places};
-use kvorum_datadir::table::{IDENTITY, LOCK};
-use kvorum_datadir::{StartError, aside, read_identity};
+use kvorum_datadir::table::IDENTITY;
+use kvorum_datadir::{StartError, aside, lock, read_identity};
 use kvorum_options::MemberOptions;
 use kvorum_replica::discovery::{Content, DiskState, Evidence, Owner};
 use kvorum_replica::history::History;
@@ -93,7 +93,7 @@ impl Volume {
     pub(super) fn has_changed(&self) -> bool {
         let dir = &self.options.data_dir;
         self.claim.anchors.check().is_err()
-            || !dir.join(LOCK).exists()
+            || !lock::path(dir).exists()
             || !read_identity(dir).is_ok_and(|identity| identity == self.identity)
             || !founded_file::read(&self.options).is_ok_and(|memory| memory == self.memory)
             || self.refuse_strange_content().is_err()
@@ -189,7 +189,7 @@ impl Volume {
 
     /// Removes the lock file of a directory without data, so that a restore can take the lock.
     pub(super) fn vacate(&self) -> Result<(), StartError> {
-        self.write(|dir| std::fs::remove_file(dir.join(LOCK)))
+        self.write(lock::remove)
     }
 
     pub(super) fn evidence(&self) -> Result<Evidence, StartError> {

@@ -8,13 +8,9 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard};
-use std::{fs, io};
 
-use kvorum_datadir::is_initialized;
+use kvorum_datadir::{is_initialized, plaintext_peers};
 use kvorum_options::MemberOptions;
-
-/// The file in the data directory, with one address per line. It exists only while there are such peers.
-const FILE: &str = "fixtures/plaintext-peers";
 
 /// The addresses of peers that have not moved to TLS. The default has none, and never gets any.
 #[derive(Debug, Default)]
@@ -40,9 +36,7 @@ impl PlaintextPeers {
         };
         let mut state = State::default();
         if is_initialized(&options.data_dir) {
-            // Without the file, no peer is reached in plaintext.
-            let text = fs::read_to_string(options.data_dir.join(FILE)).unwrap_or_default();
-            state.addresses = text.split_whitespace().map(str::to_owned).collect();
+            state.addresses = plaintext_peers::read(&options.data_dir);
         } else if identity
             .urls(&options.name)
             .iter()
@@ -81,28 +75,13 @@ impl PlaintextPeers {
         // A new member connects before it has accepted its directory.
         if state.is_dirty && is_initialized(&self.data_dir) {
             state.is_dirty = false;
-            if let Err(error) = self.store(&state.addresses) {
-                tracing::warn!("cannot write {}: {error}", self.data_dir.join(FILE).display());
+            if let Err(error) = plaintext_peers::write(&self.data_dir, &state.addresses) {
+                tracing::warn!(
+                    "cannot write {}: {error}",
+                    plaintext_peers::path(&self.data_dir).display()
+                );
             }
         }
-    }
-
-    /// Does not sync, because it runs on the replica's thread. A lost removal is repeated at the next connection. After
-    /// a lost addition, the error of the connection names the remedy.
-    fn store(&self, addresses: &BTreeSet<String>) -> io::Result<()> {
-        let path = self.data_dir.join(FILE);
-        if addresses.is_empty() {
-            return if path.exists() {
-                fs::remove_file(path)
-            } else {
-                Ok(())
-            };
-        }
-        fs::create_dir_all(path.parent().expect("it is in a directory"))?;
-        let temporary = path.with_extension("tmp");
-        let lines: Vec<&str> = addresses.iter().map(String::as_str).collect();
-        fs::write(&temporary, lines.join("\n") + "\n")?;
-        fs::rename(temporary, path)
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
