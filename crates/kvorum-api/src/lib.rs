@@ -1,5 +1,5 @@
-//! Code that all services of a member use: the handle to its replica, permissions, reads, routes and the audit log.
-//! The services, sockets, threads and files are in other crates.
+//! Code that all services of a member use: the handle to its replica, permissions, reads, writes, ports and the audit log.
+//! The services, threads and files are in other crates.
 //!
 //! The modules form layers, and each imports only from those below it. `LAYERS` at the end of this file lists the order.
 

@@ -32,7 +32,7 @@ pub use self::traffic::Traffic;
 pub fn plain(status: u16, text: impl Into<bytes::Bytes>) -> Response<Body> {
     let body = Body::new(http_body_util::Full::new(text.into()));
     let mut response = Response::new(body);
-    *response.status_mut() = ::http::StatusCode::from_u16(status).expect("a status of this crate");
+    *response.status_mut() = ::http::StatusCode::from_u16(status).expect("a status of this module");
     response.headers_mut().insert(
         CONTENT_TYPE,
         HeaderValue::from_static("text/plain; charset=utf-8"),

@@ -1,4 +1,4 @@
-//! Shared code of the commands: options, output, progress, exit codes, locks, and parsers for text files and times.
+//! Shared code of the commands: options, output, progress, exit codes, locks, records, and parsers for text files and times.
 
 // Commands may use the clock and threads, which `clippy.toml` disallows elsewhere.
 #![allow(clippy::disallowed_methods)]

@@ -1,8 +1,6 @@
 //! The commands of `etcdctl`. Run them with `kvorum etcdctl`, or by starting the program under the name `etcdctl`.
 //!
-//! All items are internal to kvorum, and may change.
-//!
-//! Start scripts, probes and backup jobs run `etcdctl` inside a member's container. This crate has the commands of
+//! Start scripts, probes and backup jobs run `etcdctl` inside a member's container. This module has the commands of
 //! etcdctl 3.7, with its flags, variables, output and exit codes. `docs/etcdctl.md` lists the differences. Messages keep
 //! etcdctl's text where scripts may search for it.
 //!

@@ -1,7 +1,7 @@
-//! Decodes the values that Kubernetes' API server stores. All items are internal to kvorum, and may change.
+//! Decodes the values that Kubernetes' API server stores.
 //!
 //! The API server stores built-in kinds as `k8s\0` and the protobuf message `runtime.Unknown`, and custom resources as
-//! JSON. The names of the fields come from the console's table, so this crate needs none of Kubernetes' schemas.
+//! JSON. The names of the fields come from the console's table, so this module needs none of Kubernetes' schemas.
 //! Decoding loses details, so nothing here encodes an object: a command that restores one writes its original bytes.
 //!
 //! Any client can write any value. No input may cause a panic, and callers must escape all text for a terminal.

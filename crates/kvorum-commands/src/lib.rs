@@ -1,5 +1,5 @@
-//! The client commands of `kvorum`, and its tools for backups and certificates. Each is a file in [`commands`]; the other
-//! modules are what they share.
+//! The command line of `kvorum`. Each command is a file in [`commands`], [`etcdctl`] has those of etcd's programs, and
+//! [`settings`] reads the configuration of a member. The other modules are what they share.
 
 // Commands may use the clock and threads, which `clippy.toml` disallows elsewhere.
 #![allow(clippy::disallowed_methods)]

@@ -1,6 +1,6 @@
 //! The options of a member, as one tree of plain data. This crate does not read the command line, the environment or files.
 //!
-//! `kvorum-settings` merges defaults, a file, the environment and flags into one [`MemberOptions`], and reports the source of
+//! `kvorum-commands` merges defaults, a file, the environment and flags into one [`MemberOptions`], and reports the source of
 //! an invalid value. Consistency checks are in [`MemberOptions::validate`], so a program that embeds kvorum gets the
 //! same errors as the command line.
 //!
@@ -186,7 +186,7 @@ pub struct MemberOptions {
     /// The places and sizes of the log and the store.
     pub storage: StorageOptions,
     /// Total memory for caches and buffers, in bytes. Determines the sizes in [`MemberOptions::memory_parts`], and the
-    /// defaults that `kvorum-settings` computes for options such as [`StorageOptions::cache_bytes`].
+    /// defaults that `kvorum-commands` computes for options such as [`StorageOptions::cache_bytes`].
     pub memory_budget: usize,
     /// Options of the APIs of other key-value stores that kvorum replaces.
     pub compat: CompatOptions,

@@ -1,4 +1,4 @@
-//! A member with all of its services. This crate defines which services each socket offers. `kvorum-runtime` runs the
+//! A member with all of its services. This crate defines which services each socket offers. `kvorum-lifecycle` runs the
 //! member.
 
 // The tests of the services and the fuzzer use this module. It may change in any release.

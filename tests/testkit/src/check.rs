@@ -21,7 +21,7 @@
 //! - A check that cannot decide has failed ([`Kind::Undecided`]).
 //! - No checker raises a false alarm; what each may miss is said in its module.
 //!
-//! This crate knows neither the network nor the store: it depends on no other crate of the workspace.
+//! The checkers know neither the network nor the store, and use no code of the program.
 
 pub mod digest;
 pub mod history;

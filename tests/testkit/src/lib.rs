@@ -1,6 +1,6 @@
 //! What the tests of several crates share: random numbers from a seed, the counts of random tests, options of a consensus
 //! core, the durable state of a modelled Raft member, the check of a crate's layers, and the report of a skipped test.
-//! No crate of the program depends on it.
+//! [`check`] judges the histories that tests record. No crate of the program depends on it.
 
 pub mod check;
 mod counts;

@@ -1,4 +1,4 @@
-//! The one parser of moments, for the commands and the console. It is internal to kvorum, and may change.
+//! The one parser of moments, for the commands and the console.
 //!
 //! It reads no clock and no database of zones: the user's may be those of a browser. A text with two meanings is refused.
 //! Libraries for such dates guess instead, and a wrong guess would set keys back to a wrong time.

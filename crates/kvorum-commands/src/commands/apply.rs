@@ -1,6 +1,6 @@
 //! `apply`: makes the keys of a prefix equal to the files of a folder.
 //!
-//! The comparison handles every file, so it is in `kvorum-records`, which a release build optimizes.
+//! The comparison handles every file, so it is in `kvorum-cli`, which a release build optimizes.
 
 mod report;
 mod writer;

@@ -1,4 +1,4 @@
-//! Half-open TLS handshakes on the ports of a running member. The queue of handshakes is tested in `kvorum-port`.
+//! Half-open TLS handshakes on the ports of a running member. The queue of handshakes is tested in `kvorum-api`.
 
 use std::io::Write;
 use std::net::TcpStream;

@@ -6,8 +6,6 @@ use std::path::{Path, PathBuf};
 
 use crate::program::try_run;
 
-/// Crates that are not part of the program.
-const TOOLS: [&str; 4] = ["kvorum-check", "kvorum-fuzz", "kvorum-sim", "kvorum-testkit"];
 /// Flags that the program passes to itself, and that its help omits.
 const HIDDEN: [&str; 5] = [
     "--until-stdin-closes",
@@ -196,10 +194,7 @@ async fn every_flag_and_command_in_a_message_exists() {
 
     let mut files = Vec::new();
     for entry in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/..")).unwrap() {
-        let path = entry.unwrap().path();
-        if !TOOLS.iter().any(|tool| path.ends_with(tool)) {
-            sources(&path.join("src"), &mut files);
-        }
+        sources(&entry.unwrap().path().join("src"), &mut files);
     }
     let helps = program
         .0

@@ -1,4 +1,4 @@
-//! `kvorum recover` with real members, files and backups. A model in `kvorum-runtime` checks its protocol in many more schedules.
+//! `kvorum recover` with real members, files and backups. A model in `kvorum-datadir` checks its protocol in many more schedules.
 
 mod findings;
 mod guards;

@@ -1,4 +1,4 @@
-//! The evidence for a plan reaches its rules from real members. `kvorum-runtime` tests the rules themselves without IO.
+//! The evidence for a plan reaches its rules from real members. `kvorum-lifecycle` tests the rules themselves without IO.
 
 use super::*;
 use crate::damage::{can_mount, with_mount};
