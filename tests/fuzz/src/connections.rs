@@ -346,7 +346,7 @@ fn hello(input: &[u8]) -> bool {
 /// An input is the trailers of a failed call, one on each line.
 fn refusal_examples() -> Vec<Vec<u8>> {
     crate::texts(&[
-        "grpc-status: 7\ngrpc-message: member 0000000000000001 was removed\nkvorum-member-id-bin: AAAAAAAAAAI",
+        "grpc-status: 7\ngrpc-message: member 0000000000000001 was removed\nkvorum-reason: removed-1\nkvorum-member-id-bin: AAAAAAAAAAI",
         "grpc-status: 9\nkvorum-cluster-uuid-bin: AAAAAAAAAAAAAAAAAAAABw\nkvorum-outcome: not-applied",
     ])
 }

@@ -346,7 +346,7 @@ async fn limits_hold_at_one_more() {
         .unwrap_err();
     assert_eq!(
         (status.code(), Outcome::of(&status)),
-        (Code::ResourceExhausted, None)
+        (Code::ResourceExhausted, NOT_APPLIED)
     );
 }
 

@@ -140,7 +140,11 @@ async fn a_newcomer_is_a_learner_before_it_hears_that_it_was_added() {
     for configuration in [Configuration::default(), others] {
         server.publish(|status| status.configuration = configuration);
         refused("put", kv.put(pb::PutRequest::default()).await);
-        refused("range", kv.range(pb::RangeRequest::default()).await);
+        let range = pb::RangeRequest {
+            key: "k".into(),
+            ..pb::RangeRequest::default()
+        };
+        refused("range", kv.range(range).await);
         let status = maintenance.status(pb::StatusRequest {}).await.unwrap();
         assert!(status.into_inner().is_learner);
     }

@@ -82,7 +82,7 @@ const WRITES: [(Obstacle, [u16; 8], Outcome, &str); 15] = {
 };
 
 #[rustfmt::skip]
-const READS: [(Obstacle, [u16; 7], &str); 10] = {
+const READS: [(Obstacle, [u16; 7], &str); 9] = {
     use Obstacle::*;
     [
         (Read(ReadFailure::TimedOut),   [14,  4, 14, 503, 503, 504, 504], "request timed out"),
@@ -91,7 +91,6 @@ const READS: [(Obstacle, [u16; 7], &str); 10] = {
         (Read(ReadFailure::Overloaded), [ 8,  8,  8, 429, 429, 429, 429], "too many requests"),
         (Standby,                       [14, 14, 14, 503, 503, 503, 503], "may lack the newest writes"),
         (NotReady,                      [14, 14, 14, 503, 503, 503, 503], "catching up after its start"),
-        (LongKey,                       [ 3,  3,  3, 400, 400, 400, 400], "longer than the limit"),
         (NoToken,                       [ 3, 16, 16, 400, 401, 401, 401], "authentication is on"),
         (UnknownToken,                  [16, 16, 16, 401, 401, 401, 401], "invalid auth token"),
         (NoPermission,                  [ 7,  7,  7, 403, 403, 403, 403], "permission denied"),

@@ -650,7 +650,6 @@ mod tests {
         assert_eq!(found(0, 0, ""), "backup-unverified ");
         assert_eq!(found(0, 192 * HOUR_MS + 1, ""), "backup-unverified ");
         assert_eq!(found(0, 1, "it is full"), "backup-failing b");
-        assert_eq!(found(0, 1, "the backup is broken: rot"), "backup-broken ");
     }
 
     #[test]

@@ -183,9 +183,14 @@ async fn stopped_cluster_of_each_release_starts_with_all_writes_at_its_level_and
             (upgrade.feature_level == FEATURE_LEVEL).then_some(())
         })
         .await;
-        for status in cluster.check_agreement().await {
-            assert_eq!(status.cluster_feature_level, FEATURE_LEVEL, "{commit}");
+        // A status shows the new level a moment after its applied index.
+        for member in &mut cluster.members {
+            eventually("the member runs at the new level", PATIENCE, async || {
+                (member.status().await?.cluster_feature_level == FEATURE_LEVEL).then_some(())
+            })
+            .await;
         }
+        cluster.check_agreement().await;
         check_writes(&version, &cluster.members[2]).await;
     }
 }

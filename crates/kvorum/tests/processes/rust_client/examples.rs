@@ -149,7 +149,7 @@ pub async fn all(endpoints: &str, failure: impl Future<Output = ()>) {
     holder.signal(Signal::CONT);
     let (code, errors) = holder.end().await;
     assert_eq!(code, Some(1));
-    assert!(errors.contains("the lock or leadership is lost"), "{errors}");
+    assert!(errors.contains("LockLost"), "{errors}");
     assert_eq!(value("report").await, "second");
     assert_eq!(successor.end().await, (Some(0), String::new()));
     assert_eq!(client.get_prefix("reporter/").await.unwrap(), []);
