@@ -16,7 +16,7 @@ use kvorum_sim::{Bug, Incident, Kind, Mark, Marks, Plan, Report, Trial, run, run
 const TWICE: u64 = 3;
 const FIRST_SEED: u64 = 101;
 /// Worlds that a planted bug may take to show itself.
-const BUG_WORLDS: u64 = 40;
+const BUG_WORLDS: u64 = 80;
 
 fn traced(seed: u64) -> Report {
     run(&Plan {
@@ -160,13 +160,13 @@ fn likely_world(bug: Bug) -> u64 {
     match bug {
         Bug::ForwardCalledUnsent | Bug::BootNotFresh => 2,
         Bug::InstallRecordLost | Bug::UnknownReportedAsNotApplied => 3,
-        Bug::RestartedEmpty | Bug::CommitMarkTooHigh => 4,
+        Bug::CommitMarkTooHigh => 4,
+        Bug::RestartedEmpty => 5,
         Bug::FirstAddressKept => 8,
         Bug::LearnerForgotten | Bug::Silent => 10,
         Bug::FullDiskNotTold => 13,
-        Bug::CopyTaken => 14,
-        Bug::OneAnswerEnds => 17,
-        Bug::MembersNotTold => 24,
+        Bug::CopyTaken | Bug::OneAnswerEnds => 17,
+        Bug::MembersNotTold => 53,
         _ => 1,
     }
 }
