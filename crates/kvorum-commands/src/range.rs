@@ -149,9 +149,13 @@ pub(crate) fn folder_of(key: &[u8]) -> Option<Vec<u8>> {
 
 /// `--prefix` with a folder, as words of a shell.
 pub(crate) fn prefix_words(folder: &[u8]) -> String {
-    match escape::plain(folder) {
-        Some(plain) => format!("--prefix {}", shell::word(plain)),
-        None => format!("--prefix {} --escaped", shell::word(&escape::escaped(folder))),
+    let plain = escape::plain(folder);
+    let word = shell::word(&plain.map_or_else(|| escape::escaped(folder), str::to_owned));
+    let flag = if plain.is_some() { "" } else { " --escaped" };
+    match folder.starts_with(b"-") {
+        // It would be taken for an option.
+        true => format!("--prefix{flag} -- {word}"),
+        false => format!("--prefix {word}{flag}"),
     }
 }
 
@@ -309,5 +313,11 @@ mod tests {
             prefix_range(b"\xff"),
             (Bytes::from_static(b"\xff"), Bytes::from_static(&[0]))
         );
+    }
+
+    #[test]
+    fn advised_folder_is_never_taken_for_an_option() {
+        assert_eq!(prefix_words(b"app/"), "--prefix app/");
+        assert_eq!(prefix_words(b"-app/"), "--prefix -- -app/");
     }
 }

@@ -2,6 +2,7 @@
 
 mod equivalents;
 mod secrets;
+mod successors;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -125,7 +126,8 @@ pub fn parse(args: Vec<OsString>) -> Result<Command, ExitCode> {
 
 /// The error with the tips that fit the command line, and without secrets.
 fn explained(mut error: clap::Error, args: &[OsString]) -> clap::Error {
-    let Some(hint) = equivalents::hint(&error, args, &commands()) else {
+    let hint = successors::hint(&error, args).or_else(|| equivalents::hint(&error, args, &commands()));
+    let Some(hint) = hint else {
         return secrets::conceal(suggest_deletion(error, args), args);
     };
     error.remove(ContextKind::SuggestedSubcommand);
@@ -275,6 +277,16 @@ mod tests {
             let text = explained(error, &args).render().to_string();
             assert!(text.contains("***") && !text.contains("hunter2"), "{text}");
         }
+    }
+
+    #[test]
+    fn removed_spelling_names_its_successor() {
+        check(
+            &["kvorum", "import", "f", "--with-leased"],
+            "use --include-leased",
+        );
+        check(&["kvorum", "undo", "a/", "--to", "3"], "use --since");
+        check(&["kvorum", "backup", "restore", "x"], "use `kvorum restore");
     }
 
     #[test]

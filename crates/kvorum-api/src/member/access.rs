@@ -263,15 +263,15 @@ impl MemberApi {
         Ok(None)
     }
 
-    /// Refuses a request without credentials while authentication is on. APIs other than etcd's call this function
-    /// first, so that the error tells the user to send a token. etcd's own error is only `user name is empty`.
+    /// Refuses a request without credentials while authentication is on. kvorum's gRPC services and the APIs of the
+    /// replaced systems call this first, so that the error tells the user to send a token. etcd's own error is only `user name is empty`.
     pub fn require_token(&self, context: &Context, subject: Subject<'_>) -> Result<(), Status> {
         let is_nobody = context.token.is_none() && context.certified.is_none();
         if !is_nobody || !self.handle.state().auth().is_enabled() {
             return Ok(());
         }
         let text = "kvorum: authentication is on; send a token as `Authorization: Bearer TOKEN` (get one from \
-                    etcdserverpb.Auth/Authenticate)";
+                    POST /v1/login, or etcdserverpb.Auth/Authenticate)";
         context.audit.denied(subject, &text);
         Err(Reason::TokenNeeded.refusal(Code::Unauthenticated, text))
     }

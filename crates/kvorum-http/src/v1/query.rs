@@ -80,13 +80,19 @@ impl Query {
 
     pub(super) fn duration(&self, name: &str) -> Result<Option<Duration>, Failure> {
         let parse = |text: &str| parse_duration(text).ok();
-        self.parsed(name, "a duration such as 500ms, 30s or 5m", parse)
+        self.parsed(
+            name,
+            "a duration such as 500ms, 30s or 5m, in the units us, ms, s, m, h, d or w",
+            parse,
+        )
     }
 
     /// The parameter `ttl`, in seconds.
     pub(super) fn ttl_s(&self) -> Result<Option<i64>, Failure> {
         let parse = |text: &str| parse_seconds(text, 1..=LEASE_TTL_S_MAX).ok();
-        let expected = format!("a whole number of seconds from 1 to {LEASE_TTL_S_MAX}, such as 30s or 5m");
+        let expected = format!(
+            "a whole number of seconds from 1 to {LEASE_TTL_S_MAX}, such as 30s or 5m, in the units s, m, h, d or w"
+        );
         self.parsed("ttl", &expected, parse)
     }
 }
