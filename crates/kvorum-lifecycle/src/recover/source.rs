@@ -373,9 +373,11 @@ impl Sources {
     pub(super) fn newest_point(&self, survey: &Survey) -> Point {
         let present = survey.replicas().map(|replica| &replica.dataset);
         let datasets = present.chain(survey.reports.iter().filter_map(|report| report.kept.as_ref()));
-        let mut of_members = Point::default();
-        of_members.revision = datasets.map(|dataset| dataset.revision).max().unwrap_or(0);
-        of_members.wall_ms = now_ms();
+        let of_members = Point {
+            revision: datasets.map(|dataset| dataset.revision).max().unwrap_or(0),
+            wall_ms: now_ms(),
+            ..Point::default()
+        };
         let of_source = match &self.choice {
             Choice::Backup(backup) => Some(backup.newest()),
             _ => None,

@@ -68,9 +68,11 @@ mod tests {
 
     /// Where a cluster goes on that is restored to `revision`, from a backup that ends with `last` at `wall_ms`.
     fn restored(revision: i64, last: i64, wall_ms: u64, now_ms: u64) -> i64 {
-        let mut newest = Point::default();
-        newest.revision = last;
-        newest.wall_ms = wall_ms;
+        let newest = Point {
+            revision: last,
+            wall_ms,
+            ..Point::default()
+        };
         revision + rising_bump(revision, &newest, now_ms) as i64
     }
 

@@ -140,9 +140,10 @@ impl SavedHistory {
     }
 
     fn point(&self, revision: Revision) -> Point {
-        let mut point = Point::default();
-        point.revision = revision;
-        point.wall_ms = self.inspector().time_of(revision).unwrap_or(0);
-        point
+        Point {
+            revision,
+            wall_ms: self.inspector().time_of(revision).unwrap_or(0),
+            ..Point::default()
+        }
     }
 }

@@ -213,13 +213,14 @@ impl State {
     /// The revision and the time of this state. A state without a wall clock, such as one of etcd, counts as that of `now_ms`.
     pub(super) fn last_point(&self, now_ms: u64) -> Result<Point, StoreError> {
         let view = self.machine.reader().view();
-        let mut point = Point::default();
-        point.revision = self.machine.revision();
-        point.wall_ms = match view.wall_offset_ms()? {
-            Some(offset_ms) => view.time_ms().saturating_add_signed(offset_ms),
-            None => now_ms,
-        };
-        Ok(point)
+        Ok(Point {
+            revision: self.machine.revision(),
+            wall_ms: match view.wall_offset_ms()? {
+                Some(offset_ms) => view.time_ms().saturating_add_signed(offset_ms),
+                None => now_ms,
+            },
+            ..Point::default()
+        })
     }
 
     /// Gives the state its new members, and makes the store current.
