@@ -75,6 +75,8 @@ impl<S: Store> ApplyDriver<S> {
     }
 
     /// Like [`ApplyDriver::apply`], but a full disk is an error only if [`await_space`](kvorum_mvcc::AwaitSpace) gives up.
+    // Not inlined, so that a running member and a restore share one optimized instance of the applier.
+    #[inline(never)]
     pub fn apply_waiting(
         &mut self,
         entries: Vec<Entry>,
