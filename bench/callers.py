@@ -24,7 +24,9 @@ PATIENCE = 90.0
 
 
 def build_go() -> None:
-    subprocess.run([f"{ROOT}/tools/go", "build", "-C", f"{ROOT}/tests/clients/go", "-o", GO_CALLER, "./caller"], check=True)
+    subprocess.run(
+        [f"{ROOT}/tools/go", "build", "-C", f"{ROOT}/tests/clients/go", "-o", GO_CALLER, "./caller"], check=True
+    )
 
 
 def build_java_and_python() -> None:
