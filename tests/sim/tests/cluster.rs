@@ -158,13 +158,14 @@ fn b_many_worlds_heal_and_every_mark_is_reached() {
 /// The world at which the search for a bug begins, to save time. Any number is right; the test prints the best one.
 fn likely_world(bug: Bug) -> u64 {
     match bug {
-        Bug::ForwardCalledUnsent | Bug::BootNotFresh => 2,
+        Bug::ForwardCalledUnsent | Bug::BootNotFresh | Bug::ApplierUnlimited => 2,
         Bug::InstallRecordLost | Bug::UnknownReportedAsNotApplied => 3,
         Bug::CommitMarkTooHigh => 4,
         Bug::RestartedEmpty => 5,
         Bug::FirstAddressKept => 8,
-        Bug::LearnerForgotten | Bug::Silent => 10,
+        Bug::LearnerForgotten => 10,
         Bug::FullDiskNotTold => 13,
+        Bug::Silent => 14,
         Bug::CopyTaken | Bug::OneAnswerEnds => 17,
         Bug::MembersNotTold => 53,
         _ => 1,
