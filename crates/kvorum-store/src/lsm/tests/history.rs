@@ -211,7 +211,11 @@ fn expiry_and_crashes_change_no_read_within_the_horizon() {
         keys.put(0, 1);
         keys.store.flush().unwrap();
         keys.store.rewrite()().unwrap();
-        assert!(all(&keys.store).unwrap() == retained(keys.model, keys.horizon.compacted));
+        keys.check();
+        assert!(
+            all(&keys.store).unwrap() == retained(keys.model, keys.horizon.compacted),
+            "nothing is lost, but the rewrite has left expired records"
+        );
     }
     assert!(rounds_with_segments > 20, "{rounds_with_segments}");
 }
