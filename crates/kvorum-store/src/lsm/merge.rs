@@ -207,8 +207,9 @@ impl Merger {
     fn rewrite(&mut self) -> Result<(), Fault> {
         self.shared.settle()?;
         let newest = self.shared.new_rank();
-        // The second pass removes the entries that hid the garbage of the first.
-        for _ in 0..2 {
+        // Each pass removes the entries that hid the garbage of the last. The longest such chain is a deleted name, above an
+        // entry that has overwritten another one.
+        for _ in 0..3 {
             self.find_garbage(true)?;
             let is_last = self.hiding_entries == 0;
             while self.sweep(Pressure::Short)? {

@@ -220,6 +220,20 @@ fn expiry_and_crashes_change_no_read_within_the_horizon() {
     assert!(rounds_with_segments > 20, "{rounds_with_segments}");
 }
 
+/// Each of the three is in a table of its own, and is dead only when the one below it is gone.
+#[test]
+fn rewrite_removes_a_deletion_above_a_tombstone_above_a_value() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut keys = Keyspace::new(LsmStore::create(dir.path(), Options::default()).unwrap(), 1);
+    keys.abandon_revision(2);
+    keys.put(1, 0);
+    keys.compact(keys.horizon.revision);
+    keys.store.flush().unwrap();
+    keys.store.rewrite()().unwrap();
+    let expected = retained(keys.model, keys.horizon.compacted);
+    assert_eq!(all(&keys.store).unwrap(), expected);
+}
+
 #[test]
 fn replaced_versions_stay_in_the_files_of_their_flush_until_those_are_deleted() {
     let dir = tempfile::tempdir().unwrap();
