@@ -6,6 +6,7 @@ pub mod delegation;
 mod limits;
 pub mod member_list;
 pub mod peers;
+mod precheck;
 pub mod primary;
 mod quota;
 pub mod report;

@@ -40,12 +40,16 @@ async fn set(api: &MemberApi, request: Request<SetSettingsRequest>) -> Result<Se
     let context = Context::of(&request, &api.handle)?;
     let changes = check(api, &context, request.get_ref()).await;
     let changes = changes.map_err(|status| Outcome::NotApplied.mark(status))?;
+    let mut has_written = changes.quotas.is_some();
     if let Some(wanted) = changes.quotas {
         quotas::write(api, &context, wanted).await?;
     }
     for change in changes.settings {
-        api.write(&context, Command::ClusterSetting(change.clone()))
-            .await?;
+        match api.write(&context, Command::ClusterSetting(change.clone())).await {
+            Ok(_) => has_written = true,
+            Err(error) if has_written => return Err(error.with_outcome(Outcome::Unknown).into()),
+            Err(error) => return Err(error.into()),
+        }
         tracing::info!(?change, "changed a setting of the cluster");
     }
     Ok(response(api))

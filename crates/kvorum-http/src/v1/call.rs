@@ -43,6 +43,14 @@ impl Call<'_> {
         })
     }
 
+    /// Refuses a command that [`Call::write`] would refuse now. Only a refusal counts as a call of `method`.
+    pub(super) async fn check_write(&self, method: Rpc, command: &Command) -> Result<(), Status> {
+        match self.api.check_write(&self.context, command).await {
+            Ok(()) => Ok(()),
+            Err(error) => self.api.metrics.begin_call(method).end(Err(error.into())),
+        }
+    }
+
     pub(super) fn caller(&self) -> Caller {
         Caller::of(&self.head.headers, &self.head.extensions)
     }

@@ -20,6 +20,9 @@ use crate::answers::{holding, json_response};
 use crate::bodies::Failed;
 use crate::precondition::{Precondition, entity_tag};
 
+/// How often a put with `ttl` is tried. An attempt fails if its lease is revoked or expires before the key is written.
+const EXPIRING_ATTEMPTS: usize = 3;
+
 pub(super) async fn get(call: &Call<'_>) -> Answer {
     call.query.allow_only(Route::Get.parameters())?;
     let precondition = Precondition::of(&call.head.headers)?;
@@ -60,34 +63,64 @@ pub(super) async fn put(call: &Call<'_>, value: Bytes) -> Answer {
             "a put replaces the whole value; send it without Content-Range",
         ));
     }
-    let LeaseId(lease) = match (call.query.ttl_s()?, LeaseId::in_query(&call.query)?) {
-        (None, lease) => lease.unwrap_or(LeaseId::NONE),
-        // Boxed, so that the future of other puts stays small. Whatever has happened to the lease, the key is unchanged.
-        (Some(ttl_s), None) => Box::pin(prepare_expiry(call, &key, &precondition, ttl_s))
-            .await
-            .map_err(Failure::not_applied)?,
+    let put = |LeaseId(lease)| {
+        Command::Put(PutRequest {
+            key: key.clone(),
+            value: value.clone(),
+            lease,
+            ..PutRequest::default()
+        })
+    };
+    let Written { revision, .. } = match (call.query.ttl_s()?, LeaseId::in_query(&call.query)?) {
+        (None, lease) => {
+            let command = put(lease.unwrap_or(LeaseId::NONE));
+            write_if(call, &precondition, &key, rpc!("KV/Put"), command).await?
+        }
+        // Boxed, so that the future of other puts stays small.
+        (Some(ttl_s), None) => Box::pin(put_expiring(call, &precondition, &key, ttl_s, put)).await?,
         (Some(_), Some(_)) => return Err(Failure::invalid("both `ttl` and `lease` are given; remove one")),
     };
-    let command = Command::Put(PutRequest {
-        key: key.clone(),
-        value,
-        lease,
-        ..PutRequest::default()
-    });
-    let Written { revision, .. } = write_if(call, &precondition, &key, rpc!("KV/Put"), command).await?;
 
     let mut response = with_revision(revision);
     response.headers_mut().insert(ETAG, entity_tag(revision));
     Ok(response)
 }
 
-/// Checks the precondition in advance. A put that is bound to fail must neither leave a lease nor renew that of the present value.
-async fn prepare_expiry(
+/// Finds a lease, and writes the command that `put` builds for it. The outcome of a failure describes the key, not the lease.
+async fn put_expiring(
     call: &Call<'_>,
-    key: &Bytes,
     precondition: &Precondition,
+    key: &Bytes,
     ttl_s: i64,
-) -> Result<LeaseId, Failure> {
+    put: impl Fn(LeaseId) -> Command,
+) -> Result<Written, Failure> {
+    // A put that is bound to fail must neither leave a lease nor renew that of the present value.
+    check_precondition(call, precondition, key)
+        .await
+        .map_err(Failure::not_applied)?;
+    let sample = precondition.guard(key, put(LeaseId::LONGEST));
+    call.check_write(rpc!("KV/Put"), &sample).await?;
+
+    for _ in 0..EXPIRING_ATTEMPTS {
+        let lease = expiry::lease_for(call, key, ttl_s).await;
+        let command = put(lease.map_err(Failure::not_applied)?);
+        match write_if(call, precondition, key, rpc!("KV/Put"), command).await {
+            Err(failure) if failure.kind == Kind::LeaseNotFound => {}
+            written => return written,
+        }
+    }
+    Err(Failure::new(
+        Kind::Unavailable,
+        "the lease for the key keeps ending before the key is written; try again, or choose a longer `ttl`",
+    ))
+}
+
+/// Waits for a read barrier, and fails if the precondition is false then.
+async fn check_precondition(
+    call: &Call<'_>,
+    precondition: &Precondition,
+    key: &Bytes,
+) -> Result<(), Failure> {
     let context = Context {
         local: false,
         ..call.context.clone()
@@ -108,7 +141,7 @@ async fn prepare_expiry(
             return Err(Failure::from(Failed::Precondition).at(seen.revision));
         }
     }
-    expiry::lease_for(call, key, ttl_s).await
+    Ok(())
 }
 
 pub(super) async fn delete(call: &Call<'_>) -> Answer {

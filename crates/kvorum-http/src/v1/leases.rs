@@ -18,6 +18,8 @@ pub(super) struct LeaseId(pub(super) i64);
 
 impl LeaseId {
     pub(super) const NONE: LeaseId = LeaseId(0);
+    /// Stands for an ID that is not known yet, where the size of a command is checked.
+    pub(super) const LONGEST: LeaseId = LeaseId(i64::MAX);
 
     pub(super) fn of(text: &[u8]) -> Result<LeaseId, Failure> {
         let text = String::from_utf8_lossy(text);

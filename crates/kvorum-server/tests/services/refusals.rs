@@ -325,6 +325,28 @@ async fn each_refusal_of_a_write_has_its_reason_and_outcome_in_each_transport() 
 }
 
 #[tokio::test]
+async fn refused_put_with_a_ttl_leaves_no_lease() {
+    use Obstacle::*;
+    for (obstacle, status) in [
+        (SoftQuota, 507),
+        (LongKey, 400),
+        (LargeValue, 413),
+        (NoPermission, 403),
+    ] {
+        let scene = Scene::with(obstacle).await;
+        let path = format!("/v1/keys/{}?ttl=1h", scene.key);
+        let told = scene.http("PUT", &path, &scene.value).await;
+        assert_eq!(
+            (told.status, told.outcome.as_deref()),
+            (status, Some("not-applied")),
+            "{told:?}"
+        );
+        let leases = scene.server.handle.state().leases().unwrap().answer;
+        assert_eq!(leases.len(), 0, "{obstacle:?}");
+    }
+}
+
+#[tokio::test]
 async fn each_refusal_of_a_read_has_its_reason_in_each_transport() {
     for (obstacle, statuses, words) in READS {
         let scene = Scene::with(obstacle).await;
