@@ -200,8 +200,7 @@ fn is_plain(headers: &HeaderMap) -> bool {
 /// Handles a path outside the API: serves the console, or returns "not found".
 fn page(api: &MemberApi, request: &Request<Incoming>, path: &str) -> Response<Body> {
     if path.starts_with(v1::PREFIX) {
-        let text = "there is no such route; GET /openapi.json lists them";
-        return v1::refusal(Failure::new(Kind::NoSuchRoute, text), false);
+        return v1::no_such_route(path);
     }
     console::answer(&api.handle, request, path).unwrap_or_else(|| match api.options.compat.errors_as_text {
         true => dist_kv::no_such_page(),

@@ -61,8 +61,8 @@ pub use machine::{
     Options, Payload, RevisionEvents, StateMachine, Unread, WorkTally, changes_data,
 };
 pub use read::{
-    HistoryPage, KeyspaceHash, Listing, Measure, Page, ReadError, ReadView, Reader, Reserve, Scan, Values,
-    Wanted,
+    Entries, EntriesRequest, Entry, HistoryPage, KeyspaceHash, Listing, Measure, Page, ReadError, ReadView,
+    Reader, Reserve, Scan, Values, Wanted, holds_of_key,
 };
 pub use snapshot::{
     FRAME_BYTES_MAX, FRAME_HEADER_BYTES, SnapshotCheck, SnapshotError, SnapshotHeader, SnapshotReader,

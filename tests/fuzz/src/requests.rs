@@ -287,6 +287,8 @@ fn rest_examples() -> Vec<Vec<u8>> {
         "GET /status",
         "GET /v1/keys/%61?revision=2\nif-none-match: W/\"1-gzip\", \"3\"",
         "GET /v1/keys?prefix=a&limit=1&page=2-0-1-3-0.YQ",
+        "GET /v1/keys?prefix=a&delimiter=%2F&after=a/%ff&keys_only=true",
+        "POST /v1/txn\n\n{\"if\":[{\"key\":\"a\",\"value\":\"\"},{\"key\":\"b\",\"exists\":true}],\"then\":[{\"get\":{\"key\":\"a\"}}]}",
         "PUT /v1/keys?key=a+%ff&ttl=1m30s\nif-match: \"2\"\n\nvalue",
         "POST /v1/txn\n\n{\"if\":[{\"key\":\"a\",\"exists\":true}],\"then\":[{\"put\":{\"key_b64\":\"/w==\",\"value\":\"\",\"lease\":\"1f\"}}]}",
         "GET /v1/watch?prefix=a\nlast-event-id: 2-0-1-3-0",

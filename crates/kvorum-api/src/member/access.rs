@@ -18,6 +18,7 @@
 
 pub mod admission;
 pub mod answers;
+pub mod entries;
 pub mod inspection;
 mod lease_reads;
 pub mod list;

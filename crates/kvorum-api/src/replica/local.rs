@@ -11,8 +11,8 @@ use kvorum_mvcc::follow::Following;
 use kvorum_mvcc::inspect::Inspector;
 use kvorum_mvcc::site::{Feed, Position};
 use kvorum_mvcc::{
-    AuthState, ClusterState, KeyspaceHash, LeaseRecord, Listing, Measure, Page, ReadError, ReadView, Reader,
-    Reserve, SnapshotReader, Store, StoreError, Unread, View,
+    AuthState, ClusterState, Entries, EntriesRequest, KeyspaceHash, LeaseRecord, Listing, Measure, Page,
+    ReadError, ReadView, Reader, Reserve, SnapshotReader, Store, StoreError, Unread, View,
 };
 use kvorum_raft::Configuration;
 
@@ -153,6 +153,9 @@ pub trait LocalState: Send + Sync {
         records_max: usize,
         bytes_max: usize,
     ) -> Result<AtRevision<Page>, StateError>;
+
+    /// Reads a page of the keys and folders of a prefix; see [`ReadView::entries`].
+    fn entries(&self, request: &EntriesRequest, bytes_max: usize) -> Result<AtRevision<Entries>, StateError>;
 
     /// The keys of a lease, in order; `None` if there is no such lease.
     fn lease_keys(&self, id: i64) -> Result<AtRevision<Option<Vec<Bytes>>>, StateError>;
@@ -329,6 +332,10 @@ impl<S: Store> LocalState for Reader<S> {
         bytes_max: usize,
     ) -> Result<AtRevision<Page>, StateError> {
         on_sound_view(self, |view| view.page_of_keys(range, at, records_max, bytes_max))
+    }
+
+    fn entries(&self, request: &EntriesRequest, bytes_max: usize) -> Result<AtRevision<Entries>, StateError> {
+        on_sound_view(self, |view| view.entries(request, bytes_max))
     }
 
     fn lease_keys(&self, id: i64) -> Result<AtRevision<Option<Vec<Bytes>>>, StateError> {

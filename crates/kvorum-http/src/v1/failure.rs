@@ -95,6 +95,8 @@ pub(crate) struct Failure {
     outcome: Outcome,
     /// The revision at which a key was missing, or a condition was false.
     revision: Option<Revision>,
+    /// The place of the first false condition of a transaction.
+    condition: Option<usize>,
 }
 
 impl Failure {
@@ -105,6 +107,7 @@ impl Failure {
             message: message.into(),
             outcome: Outcome::NotApplied,
             revision: None,
+            condition: None,
         }
     }
 
@@ -119,6 +122,13 @@ impl Failure {
     pub(super) fn at(self, revision: Revision) -> Failure {
         Failure {
             revision: Some(revision),
+            ..self
+        }
+    }
+
+    pub(super) fn of_condition(self, at: usize) -> Failure {
+        Failure {
+            condition: Some(at),
             ..self
         }
     }
@@ -145,7 +155,9 @@ impl Failure {
             true => format!(r#","outcome":"{}""#, self.outcome.as_str()),
             false => String::new(),
         };
-        format!(r#"{{"code":"{code}","message":"{message}"{outcome}}}"#)
+        let condition = self.condition.map(|at| format!(r#","condition":{at}"#));
+        let condition = condition.unwrap_or_default();
+        format!(r#"{{"code":"{code}","message":"{message}"{outcome}{condition}}}"#)
     }
 
     pub(super) fn into_response(self, is_write: bool) -> Response<Body> {

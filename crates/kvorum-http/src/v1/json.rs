@@ -17,6 +17,18 @@ const PIECE_BYTES: usize = 3 * 1024;
 
 /// The fields of a record, without the braces.
 pub(super) fn record(kv: &KeyValue) -> impl Iterator<Item = String> + Send + use<'_> {
+    field("key", &kv.key)
+        .chain(once(",".to_owned()))
+        .chain(field("value", &kv.value))
+        .chain(once(numbers(kv)))
+}
+
+/// Like [`record`], without the field for the value.
+pub(super) fn record_without_value(kv: &KeyValue) -> impl Iterator<Item = String> + use<'_> {
+    field("key", &kv.key).chain(once(numbers(kv)))
+}
+
+fn numbers(kv: &KeyValue) -> String {
     let mut numbers = format!(
         r#","create_revision":{},"mod_revision":{},"version":{}"#,
         kv.create_revision, kv.mod_revision, kv.version
@@ -24,10 +36,7 @@ pub(super) fn record(kv: &KeyValue) -> impl Iterator<Item = String> + Send + use
     if kv.lease != 0 {
         numbers += &format!(r#","lease":"{}""#, LeaseId(kv.lease));
     }
-    field("key", &kv.key)
-        .chain(once(",".to_owned()))
-        .chain(field("value", &kv.value))
-        .chain(once(numbers))
+    numbers
 }
 
 /// The name and the content of one field.

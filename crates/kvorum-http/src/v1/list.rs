@@ -1,12 +1,12 @@
-//! Lists the keys of a prefix, in pages that all have the revision of the first.
+//! Lists the keys and folders of a prefix, in pages that all have the revision of the first.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use bytes::Bytes;
-use kvorum_api::context::Context;
 use kvorum_api::member::access::reads::Answered;
 use kvorum_api::rpc;
-use kvorum_model::{Error, KeyRange, KeyValue, RangeRequest, Revision};
+use kvorum_model::{Error, Revision};
+use kvorum_mvcc::{Entries, EntriesRequest, Entry};
 use kvorum_proto::status_of;
 
 use super::bookmark::Bookmark;
@@ -14,10 +14,13 @@ use super::call::Call;
 use super::{Answer, Failure, json};
 use crate::answers::{holding, in_json_text};
 
+/// The most keys of a page.
+const LIMIT_MAX: i64 = 8192;
+
 /// The content of the parameter `page`.
 struct PageToken {
     bookmark: Bookmark,
-    /// The last key of the page before.
+    /// The last key or folder of the page before.
     after: Bytes,
 }
 
@@ -37,20 +40,14 @@ impl PageToken {
 
 pub(super) async fn page(call: &Call<'_>) -> Answer {
     let api = call.api;
-    let context = Context {
-        in_parts: true,
-        ..call.context.clone()
-    };
-    let limit = call.query.positive("limit")?;
     let token = call
         .query
         .parsed("page", "the field `next` of the page before", PageToken::parse)?;
     let request = request_of(call, token.as_ref())?;
-    let asked_revision = request.revision;
 
     let read = async {
-        let list = api.read(&context, request).await;
-        let has_caught_up = list
+        let page = api.read_entries(&call.context, request.clone()).await;
+        let has_caught_up = page
             .as_ref()
             .err()
             .is_none_or(|error| error.refusal() == Some(&Error::FutureRevision));
@@ -58,57 +55,76 @@ pub(super) async fn page(call: &Call<'_>) -> Answer {
             // The cluster no longer has the state of the earlier pages, just as after a compaction.
             return Err(status_of(&Error::Compacted));
         }
-        Ok(list?)
+        Ok(page?)
     };
-    // A page is the first part of the rest of the list. That bounds its size, and saves counting the other keys.
-    let list = api.counted(rpc!("KV/Range"), read).await?.into_inner();
-    let is_last_part = list.is_whole();
-    let Answered { seen, held } = list.into_first();
-    let revision = if asked_revision > 0 {
-        asked_revision
-    } else {
-        seen.revision
+    let Answered { seen, held } = api.counted(rpc!("KV/Range"), read).await?.into_inner();
+    let revision = match request.revision {
+        0 => seen.revision,
+        asked => asked,
     };
-    let part = seen.answer.kvs;
-    let records = &part[..limit.map_or(part.len(), |limit| part.len().min(limit as usize))];
-
-    let has_more = !is_last_part || records.len() < part.len();
-    let next = has_more.then(|| PageToken {
+    let Entries { entries, has_more } = seen.answer;
+    let next = entries.last().filter(|_| has_more).map(|last| PageToken {
         bookmark: Bookmark::at(api, revision),
-        after: records.last().expect("only the last part is empty").key.clone(),
+        after: last.name().clone(),
     });
-    Ok(holding(in_json_text(body_of(revision, records, next)), held))
+    let body = body_of(&request, revision, &entries, next);
+    Ok(holding(in_json_text(body), held))
 }
 
-fn request_of(call: &Call<'_>, token: Option<&PageToken>) -> Result<RangeRequest, Failure> {
-    let mut range = KeyRange::prefix(&call.query.bytes("prefix").unwrap_or_default());
-    let mut revision = call.query.positive("revision")?;
+fn request_of(call: &Call<'_>, token: Option<&PageToken>) -> Result<EntriesRequest, Failure> {
+    let query = &call.query;
+    let mut request = EntriesRequest {
+        prefix: query.bytes("prefix").unwrap_or_default(),
+        after: query.bytes("after"),
+        delimiter: query.bytes("delimiter"),
+        keys_only: query.is_set("keys_only")?,
+        revision: query.positive("revision")?.unwrap_or(0),
+        limit: query.positive("limit")?.unwrap_or(LIMIT_MAX).min(LIMIT_MAX) as usize,
+    };
+    if request.delimiter.as_ref().is_some_and(Bytes::is_empty) {
+        return Err(Failure::invalid(
+            "`delimiter` is empty; send for example delimiter=/, or leave it out",
+        ));
+    }
     if let Some(PageToken { bookmark, after }) = token {
-        if !range.contains(after) || revision.is_some_and(|revision| revision != bookmark.revision) {
+        if !after.starts_with(&request.prefix) || ![0, bookmark.revision].contains(&request.revision) {
             return Err(Failure::invalid(
                 "`page` belongs to another list; repeat `prefix` and `revision` of the first page",
             ));
         }
-        range.key = [&after[..], &[0]].concat().into();
-        revision = Some(bookmark.revision);
+        (request.after, request.revision) = (Some(after.clone()), bookmark.revision);
     }
-    Ok(RangeRequest {
-        range,
-        revision: revision.unwrap_or(0),
-        ..RangeRequest::default()
-    })
+    Ok(request)
 }
 
-fn body_of(revision: Revision, records: &[KeyValue], next: Option<PageToken>) -> String {
+fn body_of(
+    request: &EntriesRequest,
+    revision: Revision,
+    entries: &[Entry],
+    next: Option<PageToken>,
+) -> String {
     let mut body = format!(r#"{{"revision":{revision},"keys":["#);
-    for (at, kv) in records.iter().enumerate() {
-        body += if at == 0 { "{" } else { ",{" };
-        body.extend(json::record(kv));
-        body += "}";
+    let mut folders = String::from("[");
+    for entry in entries {
+        match entry {
+            Entry::Key(kv) if request.keys_only => push_object(&mut body, json::record_without_value(kv)),
+            Entry::Key(kv) => push_object(&mut body, json::record(kv)),
+            Entry::Folder(prefix) => push_object(&mut folders, json::field("prefix", prefix)),
+        }
     }
     body += "]";
+    if request.delimiter.is_some() {
+        body += &format!(r#","folders":{folders}]"#);
+    }
     if let Some(next) = next {
         body += &format!(r#","next":"{}""#, next.encode());
     }
     body + "}"
+}
+
+/// Appends an object with these fields to the open array at the end of `text`.
+fn push_object(text: &mut String, fields: impl Iterator<Item = String>) {
+    *text += if text.ends_with('[') { "{" } else { ",{" };
+    text.extend(fields);
+    *text += "}";
 }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use kvorum_model::limits::LEASE_TTL_S_MAX;
 use kvorum_model::units::{parse_duration, parse_seconds};
 
-use super::Failure;
+use super::{Failure, consul};
 use crate::bodies::percent_decoded;
 
 pub(super) struct Query(Vec<(String, Bytes)>);
@@ -34,8 +34,9 @@ impl Query {
                     [] => "none".to_owned(),
                     known => known.join(", "),
                 };
+                let advice = consul::for_parameter(name).unwrap_or("in a key, write ? as %3F and & as %26");
                 return Err(Failure::invalid(format!(
-                    "unknown parameter `{name}` (this request takes: {known}); in a key, write ? as %3F and & as %26"
+                    "unknown parameter `{name}` (this request takes: {known}); {advice}"
                 )));
             }
             if self.0[..at].iter().any(|(earlier, _)| earlier == name) {
@@ -76,6 +77,18 @@ impl Query {
     pub(super) fn positive(&self, name: &str) -> Result<Option<i64>, Failure> {
         let parse = |text: &str| text.parse().ok().filter(|number| *number > 0);
         self.parsed(name, "a whole number greater than 0", parse)
+    }
+
+    /// Whether a parameter is given as `true`, or without a value.
+    pub(super) fn is_set(&self, name: &str) -> Result<bool, Failure> {
+        let parse = |text: &str| {
+            if text.is_empty() {
+                Some(true)
+            } else {
+                text.parse().ok()
+            }
+        };
+        Ok(self.parsed(name, "true or false", parse)?.unwrap_or(false))
     }
 
     pub(super) fn duration(&self, name: &str) -> Result<Option<Duration>, Failure> {

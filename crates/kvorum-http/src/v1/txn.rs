@@ -1,157 +1,88 @@
-//! Transactions: puts and deletions that take effect together, if all conditions hold.
+//! Transactions: gets, puts and deletions that take effect together, if all conditions hold.
+
+mod gets;
+mod request;
 
 use bytes::Bytes;
+use kvorum_api::audit::RequestAudit;
+use kvorum_api::context::Context;
 use kvorum_api::rpc;
-use kvorum_model::{
-    Command, Compare, CompareResult, CompareTarget, DeleteRangeRequest, KeyRange, PutRequest, Reply,
-    RequestOp, Revision, TxnRequest,
-};
-use serde::Deserialize;
+use kvorum_model::{Command, Compare, CompareTarget, RangeRequest, Reply, Revision};
+use kvorum_mvcc::holds_of_key;
 
-use super::call::{Call, Written};
-use super::json::bytes_of;
-use super::keys::{empty_key, with_revision};
-use super::leases::LeaseId;
+use super::call::Call;
 use super::{Answer, Failure, Kind};
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields, expecting = "an object with `if` and `then`")]
-struct Txn {
-    #[serde(default, rename = "if")]
-    conditions: Vec<Condition>,
-    then: Vec<Operation>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields, expecting = "a condition")]
-struct Condition {
-    key: Option<String>,
-    key_b64: Option<String>,
-    exists: Option<bool>,
-    mod_revision: Option<Revision>,
-    create_revision: Option<Revision>,
-    value: Option<String>,
-    value_b64: Option<String>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields, expecting = "an object with `put` or `delete`")]
-struct Operation {
-    put: Option<Put>,
-    delete: Option<Delete>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields, expecting = "an object with `key` and `value`")]
-struct Put {
-    key: Option<String>,
-    key_b64: Option<String>,
-    value: Option<String>,
-    value_b64: Option<String>,
-    lease: Option<String>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields, expecting = "an object with `key` or `prefix`")]
-struct Delete {
-    key: Option<String>,
-    key_b64: Option<String>,
-    prefix: Option<String>,
-    prefix_b64: Option<String>,
-}
+use crate::answers::{holding, in_json_text};
 
 pub(super) async fn commit(call: &Call<'_>, body: Bytes) -> Answer {
-    let request = parse(body)?;
-    let Written { revision, reply } = call.write(rpc!("KV/Txn"), Command::Txn(request)).await?;
-    if matches!(reply, Reply::Txn(txn) if txn.succeeded) {
-        return Ok(with_revision(revision));
-    }
-    let text = "a condition of the transaction is false; read its keys again";
-    Err(Failure::new(Kind::ConditionFailed, text).at(revision))
-}
-
-fn parse(body: Bytes) -> Result<TxnRequest, Failure> {
-    let Txn { conditions, then } = serde_json::from_slice(&body)
-        .map_err(|error| Failure::invalid(format!("the body is not a transaction: {error}")))?;
-    if then.is_empty() {
-        return Err(Failure::invalid("`then` is empty; add a put or a deletion"));
-    }
-    Ok(TxnRequest {
-        compare: conditions.into_iter().map(compare_of).collect::<Result<_, _>>()?,
-        success: then.into_iter().map(operation_of).collect::<Result<_, _>>()?,
-        failure: Vec::new(),
-    })
-}
-
-fn compare_of(condition: Condition) -> Result<Compare, Failure> {
-    use CompareResult::{Equal, NotEqual};
-    let value = bytes_of("value", condition.value, condition.value_b64)?;
-    let (result, target) = match (
-        condition.exists,
-        condition.mod_revision,
-        condition.create_revision,
-        value,
-    ) {
-        (Some(true), None, None, None) => (NotEqual, CompareTarget::Create(0)),
-        (Some(false), None, None, None) => (Equal, CompareTarget::Create(0)),
-        (None, Some(revision), None, None) => (Equal, CompareTarget::Mod(revision)),
-        (None, None, Some(revision), None) => (Equal, CompareTarget::Create(revision)),
-        (None, None, None, Some(value)) => (Equal, CompareTarget::Value(value)),
-        _ => {
-            return Err(Failure::invalid(
-                "a condition needs exactly one of `exists`, `mod_revision`, `create_revision` and `value`",
-            ));
+    let api = call.api;
+    let request = request::parse(body)?;
+    let conditions = request.compare.clone();
+    // Large values stay in the store until it is clear which of them the response has room for.
+    let context = Context {
+        in_parts: true,
+        ..call.context.clone()
+    };
+    let run = async {
+        Ok(match request.is_read_only() {
+            true => api.read_txn(&context, request).await?,
+            false => api.write(&context, Command::Txn(request)).await?,
+        })
+    };
+    let answer = api.counted(rpc!("KV/Txn"), run).await?.into_inner();
+    let revision = answer.revision;
+    let responses = match answer.reply {
+        Reply::Txn(txn) if txn.succeeded => txn.responses,
+        _ => return Err(refusal(call, &conditions, revision).await),
+    };
+    let body = match answer.values {
+        None => gets::body_of(revision, responses, None),
+        Some(values) => {
+            let render = move || gets::body_of(revision, responses, Some(&values));
+            api.reads.on_thread(render).await?
         }
     };
-    Ok(Compare {
-        range: KeyRange::point(key_of(condition.key, condition.key_b64)?),
-        result,
-        target,
-    })
+    Ok(holding(in_json_text(body), answer.held))
 }
 
-fn operation_of(operation: Operation) -> Result<RequestOp, Failure> {
-    match (operation.put, operation.delete) {
-        (Some(put), None) => put_of(put).map(RequestOp::Put),
-        (None, Some(delete)) => deletion_of(delete).map(RequestOp::DeleteRange),
-        _ => Err(Failure::invalid(
-            "an operation needs exactly one of `put` and `delete`",
-        )),
-    }
-}
-
-fn put_of(put: Put) -> Result<PutRequest, Failure> {
-    let value = bytes_of("value", put.value, put.value_b64)?;
-    let lease = put.lease.map(|text| LeaseId::of(text.as_bytes())).transpose()?;
-    Ok(PutRequest {
-        key: key_of(put.key, put.key_b64)?,
-        value: value.ok_or_else(|| Failure::invalid("a put needs `value`; for an empty one, send \"\""))?,
-        lease: lease.unwrap_or(LeaseId::NONE).0,
-        ..PutRequest::default()
-    })
-}
-
-fn deletion_of(delete: Delete) -> Result<DeleteRangeRequest, Failure> {
-    let has_key = delete.key.is_some() || delete.key_b64.is_some();
-    let range = match bytes_of("prefix", delete.prefix, delete.prefix_b64)? {
-        None => KeyRange::point(key_of(delete.key, delete.key_b64)?),
-        Some(_) if has_key => {
-            return Err(Failure::invalid("both `key` and `prefix` are given; remove one"));
+/// The error for a transaction whose conditions did not all hold at `revision`.
+async fn refusal(call: &Call<'_>, conditions: &[Compare], revision: Revision) -> Failure {
+    let failure = match first_false(call, conditions, revision).await {
+        Some(at) => {
+            let key = String::from_utf8_lossy(&conditions[at].range.key);
+            let text = format!("the condition `if[{at}]` on the key `{key}` is false; read the key again");
+            Failure::new(Kind::ConditionFailed, text).of_condition(at)
         }
-        Some(prefix) if prefix.is_empty() => {
-            return Err(Failure::invalid(
-                "the prefix is empty, so it would delete all keys; check that its variable is set",
-            ));
+        None => {
+            let text = "a condition of the transaction is false; read its keys again";
+            Failure::new(Kind::ConditionFailed, text)
         }
-        Some(prefix) => KeyRange::prefix(&prefix),
     };
-    Ok(DeleteRangeRequest {
-        range,
-        prev_kv: false,
-    })
+    failure.at(revision)
 }
 
-fn key_of(text: Option<String>, base64: Option<String>) -> Result<Bytes, Failure> {
-    let key = bytes_of("key", text, base64)?;
-    key.filter(|key| !key.is_empty()).ok_or_else(empty_key)
+/// The place of the first false condition; `None` if `revision` can no longer be read.
+///
+/// A refused transaction changes nothing, so the history has the state that it saw. Reads in the transaction itself would make each
+/// entry of the log longer, and would have no room in the limits of a large one.
+async fn first_false(call: &Call<'_>, conditions: &[Compare], revision: Revision) -> Option<usize> {
+    let context = Context {
+        local: true,
+        audit: RequestAudit::default(),
+        ..call.context.clone()
+    };
+    let (_, before_last) = conditions.split_last()?;
+    for (at, condition) in before_last.iter().enumerate() {
+        let request = RangeRequest {
+            range: condition.range.clone(),
+            revision,
+            keys_only: !matches!(condition.target, CompareTarget::Value(_)),
+            ..RangeRequest::default()
+        };
+        let found = call.api.read(&context, request).await.ok()?.into_first();
+        if !holds_of_key(condition, found.seen.answer.kvs.first()) {
+            return Some(at);
+        }
+    }
+    Some(before_last.len())
 }

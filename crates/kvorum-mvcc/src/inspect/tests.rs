@@ -10,6 +10,7 @@ use kvorum_testkit::Random;
 
 use super::*;
 use crate::machine::{ApplyEntry, Options, Payload, StateMachine};
+use crate::read::{EntriesRequest, Entry};
 
 const WALL_MS: u64 = 1_800_000_000_000;
 
@@ -182,6 +183,72 @@ fn folders_list_each_child_once_with_its_count() {
             assert_eq!(child.metadata.map(|metadata| metadata.value_bytes), value_bytes);
         }
     });
+}
+
+#[test]
+fn pages_of_entries_have_each_key_or_its_folder_once() {
+    at_random(|world, _, at, rng| {
+        let mut request = EntriesRequest {
+            prefix: word(rng, 0, 1),
+            after: (rng.below(2) == 0).then(|| word(rng, 0, 3)),
+            delimiter: (rng.below(4) > 0).then(|| word(rng, 1, 2)),
+            keys_only: rng.below(2) == 0,
+            revision: at,
+            limit: 1 + rng.below(8) as usize,
+        };
+        // A folder has no value.
+        let mut expected = BTreeMap::new();
+        for (key, value) in world.state(&Scope::prefix(request.prefix.clone()), at) {
+            let folder = request.delimiter.as_ref().and_then(|delimiter| {
+                let mut paths =
+                    (request.prefix.len() + delimiter.len()..=key.len()).map(|end| key.slice(..end));
+                paths.find(|path| path.ends_with(delimiter))
+            });
+            match folder {
+                Some(folder) => expected.insert(folder, None),
+                None => expected.insert(key, Some(if request.keys_only { Bytes::new() } else { value })),
+            };
+        }
+        expected.retain(|name, _| Some(name) > request.after.as_ref());
+
+        let (view, mut listed) = (world.machine.reader().view(), Vec::new());
+        while listed.len() <= expected.len() {
+            let page = view.entries(&request, 1 + rng.below(300) as usize).unwrap();
+            assert!(page.entries.len() <= request.limit);
+            listed.extend(page.entries.iter().cloned().map(|entry| match entry {
+                Entry::Key(kv) => (kv.key, Some(kv.value)),
+                Entry::Folder(prefix) => (prefix, None),
+            }));
+            if !page.has_more {
+                break;
+            }
+            request.after = Some(page.entries.last().unwrap().name().clone());
+        }
+        assert_eq!(listed, Vec::from_iter(expected), "{request:?}");
+    });
+}
+
+#[test]
+fn a_page_of_entries_does_not_walk_below_its_folders() {
+    let mut world = World::new();
+    for number in 0..600 {
+        world.put(format!("{}/{number}", number % 3).as_bytes(), b"");
+    }
+    let request = EntriesRequest {
+        delimiter: Some("/".into()),
+        limit: 10,
+        ..EntriesRequest::default()
+    };
+    // A restart drops the index.
+    for _ in 0..2 {
+        let view = world.machine.reader().view();
+        let page = crate::walk_at_most(10, || view.entries(&request, usize::MAX)).unwrap();
+        assert_eq!(
+            page.entries,
+            ["0/", "1/", "2/"].map(|name| Entry::Folder(name.into()))
+        );
+        world.restart();
+    }
 }
 
 #[test]

@@ -229,7 +229,7 @@ pub(crate) fn holds(source: &impl Source, compare: &Compare) -> Result<bool, Rea
             CompareTarget::Value(_) => source.point(&compare.range.key, None)?,
             _ => source.point_without_value(&compare.range.key)?,
         };
-        return Ok(found.map_or_else(|| holds_of_missing(compare), |kv| holds_of(compare, &kv)));
+        return Ok(holds_of_key(compare, found.as_ref()));
     }
     let (mut found_any, mut all) = (false, true);
     let each = match compare.target {
@@ -246,6 +246,11 @@ pub(crate) fn holds(source: &impl Source, compare: &Compare) -> Result<bool, Rea
         })
     })?;
     Ok(if found_any { all } else { holds_of_missing(compare) })
+}
+
+/// Whether a compare of one key holds for its record, or for `None` if the key does not exist.
+pub fn holds_of_key(compare: &Compare, found: Option<&KeyValue>) -> bool {
+    found.map_or_else(|| holds_of_missing(compare), |kv| holds_of(compare, kv))
 }
 
 fn holds_of_missing(compare: &Compare) -> bool {

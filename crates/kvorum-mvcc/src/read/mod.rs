@@ -3,6 +3,7 @@
 mod answer;
 mod by_key;
 mod count;
+mod entries;
 mod hash;
 mod history;
 mod history_page;
@@ -16,8 +17,10 @@ mod view;
 use kvorum_model::{Error, KeyRange, KeyValue, Revision, limits};
 use kvorum_store::StoreError;
 
+pub use answer::holds_of_key;
 pub(crate) use answer::{answer_range, drop_value, holds, takes_first};
 pub(crate) use count::Counts;
+pub use entries::{Entries, EntriesRequest, Entry};
 pub use hash::KeyspaceHash;
 pub use history::{HistoryPage, Wanted};
 pub(crate) use history::{RequestedEvent, all_changes, authors_of};

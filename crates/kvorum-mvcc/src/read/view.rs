@@ -427,7 +427,7 @@ impl<S: Store> ReadView<S> {
         self.read_page(range, revision, (records_max, bytes_max), true)
     }
 
-    fn read_page(
+    pub(super) fn read_page(
         &self,
         range: &KeyRange,
         revision: Revision,

@@ -352,7 +352,7 @@ pub fn state_status(error: StateError) -> Status {
 }
 
 /// Estimates how many keys a range request reads.
-fn keys_to_read(state: &dyn LocalState, request: &RangeRequest) -> u64 {
+pub(super) fn keys_to_read(state: &dyn LocalState, request: &RangeRequest) -> u64 {
     match state.records_of(request) {
         Some(keys) => keys,
         // The waiter of a lock looks for its predecessor. Its queue is usually short, however large the store is.
@@ -364,7 +364,7 @@ fn keys_to_read(state: &dyn LocalState, request: &RangeRequest) -> u64 {
 }
 
 /// Waits until a read of so many keys may run on this thread. Returns false at once if it needs a blocking thread.
-async fn admit_short(keys: u64) -> bool {
+pub(super) async fn admit_short(keys: u64) -> bool {
     if keys > SHORT_WALK_KEYS {
         return false;
     }
