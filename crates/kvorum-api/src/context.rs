@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use http::{Extensions, HeaderMap, HeaderValue};
-use kvorum_model::{CommandLimits, SessionRef};
+use kvorum_model::{CommandLimits, IdempotencyKey, Once, SessionRef};
 use kvorum_proto::Outcome;
 use tonic::{Request, Status};
 
@@ -30,6 +30,21 @@ pub(crate) fn header<'a>(headers: &'a HeaderMap, name: &'static str) -> Option<&
 #[derive(Clone, Debug)]
 pub struct CertificateUser(pub Arc<str>);
 
+/// The header with which a client asks that its write takes effect once.
+pub const IDEMPOTENCY_KEY: &str = "idempotency-key";
+
+/// What the writes of a request do about [`IDEMPOTENCY_KEY`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Idempotency {
+    /// Nothing.
+    Off,
+    /// The request has the header, so a write is refused unless it goes through
+    /// [`MemberApi::write_once`](crate::member::MemberApi::write_once).
+    Required,
+    /// That method has given the write this key.
+    Key(IdempotencyKey),
+}
+
 /// The metadata of a request, and all that [`MemberApi`](crate::member::MemberApi) does differently for its transport.
 #[derive(Clone)]
 pub struct Context {
@@ -37,6 +52,8 @@ pub struct Context {
     pub deadline: Instant,
     /// The client's session ID and the request's sequence number, used to deduplicate retries.
     pub session: Option<SessionRef>,
+    /// The other way to deduplicate retries.
+    pub idempotency: Idempotency,
     /// Whether the client accepts stale reads (header `kvorum-consistency: local`). APIs that have their own field for that
     /// overwrite it.
     pub local: bool,
@@ -124,6 +141,7 @@ impl Context {
         Ok(Context {
             deadline: handle.deadline(wanted),
             session,
+            idempotency: header(headers, IDEMPOTENCY_KEY).map_or(Idempotency::Off, |_| Idempotency::Required),
             local,
             require_leader: requires_leader(headers),
             token: token.map(Arc::from),
@@ -134,6 +152,22 @@ impl Context {
             in_parts: false,
             audit,
         })
+    }
+
+    /// What makes the retries of a write take effect once. Fails if the request asks for a guarantee that the write would lack.
+    #[inline]
+    pub(crate) fn once(&self) -> Result<Option<Once>, Cause> {
+        match (self.idempotency, self.session) {
+            (Idempotency::Off, session) => Ok(session.map(Once::Session)),
+            (Idempotency::Key(key), None) => Ok(Some(Once::Key(key))),
+            _ => Err(Cause::Worded(unsupported_idempotency_key())),
+        }
+    }
+
+    /// Whether a write can only get the response of an earlier attempt, and so needs no space.
+    #[inline]
+    pub(crate) fn only_replays(&self) -> bool {
+        matches!(self.idempotency, Idempotency::Key(key) if key.keys_max == 0)
     }
 
     /// Fails if the caller requires a leader and none is known.
@@ -154,6 +188,15 @@ impl Context {
             ..limits
         }
     }
+}
+
+/// The refusal of a write that cannot honour its [`IDEMPOTENCY_KEY`].
+#[cold]
+pub fn unsupported_idempotency_key() -> Status {
+    Status::invalid_argument(
+        "kvorum: this request cannot have an Idempotency-Key; remove it, because only puts, deletions, transactions and grants of \
+         leases below /v1 take one, and only without kvorum-session",
+    )
 }
 
 /// Whether the caller requires a leader (etcd's `clientv3.WithRequireLeader`).

@@ -3,6 +3,7 @@
 pub mod access;
 pub mod conditions;
 pub mod delegation;
+pub mod keyed;
 mod limits;
 pub mod member_list;
 pub mod peers;

@@ -25,7 +25,7 @@ fn apply(machine: &mut Machine, command: Command) {
     let envelope = LogEntry {
         time_ms: 0,
         origin: Origin::default(),
-        session: None,
+        once: None,
         caller: None,
         command,
     };

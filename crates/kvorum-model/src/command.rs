@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use crate::auth::{AuthCommand, Secret};
+use crate::error::Error;
 use crate::setting::Setting;
 use crate::types::{
     DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse, Revision, TxnRequest, TxnResponse,
@@ -26,6 +27,36 @@ pub struct SessionRef {
     pub id: u64,
     /// The client's number in it, from 1 on.
     pub seq: u64,
+}
+
+/// A write that its client has named with an `Idempotency-Key`, as `docs/design/idempotency.md` describes it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct IdempotencyKey {
+    /// The first bytes of the SHA-256 of the client's text.
+    pub name: [u8; 16],
+    /// A hash of the request as the client has sent it. Its commands may differ between attempts.
+    pub request: u64,
+    /// The size of the table that the proposing member can afford. With 0, only a known key gets a reply.
+    pub keys_max: u32,
+    /// Whether a refusal is final. It is not if the member will repair its cause, and propose again.
+    pub keeps_refusal: bool,
+}
+
+impl IdempotencyKey {
+    /// Whether this refusal is recorded under the key. Others, such as a lack of space or permission, may pass before a retry.
+    pub fn keeps(&self, refusal: &Error) -> bool {
+        use Error::*;
+        self.keeps_refusal && matches!(refusal, LeaseNotFound | KeyNotFound | Compacted | FutureRevision)
+    }
+}
+
+/// What makes the retries of a write take effect once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Once {
+    /// Its number in a session. An unknown session is refused.
+    Session(SessionRef),
+    /// Its idempotency key. An unknown key runs.
+    Key(IdempotencyKey),
 }
 
 /// What an entry of the log does to the replicated state.
@@ -122,6 +153,8 @@ pub enum Command {
         /// The wall clock at the entry's time.
         unix_ms: u64,
     },
+    /// Removes some of the idempotency keys whose time is over.
+    ExpireIdempotencyKeys,
 }
 
 /// What a leader that lets a lease run out had before it. A command with another term's proof, or about a lease that
@@ -210,6 +243,7 @@ impl Command {
         match self {
             Command::ClusterSetting(setting) => setting.feature_level(),
             Command::WallClock { .. } => Some(6),
+            Command::ExpireIdempotencyKeys => Some(11),
             // Only versions that read its parts can found a standby. The service for join tokens checks their level itself.
             _ => None,
         }

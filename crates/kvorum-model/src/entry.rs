@@ -1,7 +1,7 @@
 //! An entry of the log: a command in its envelope.
 
 use crate::auth::Caller;
-use crate::command::{Command, Origin, SessionRef};
+use crate::command::{Command, Once, Origin};
 
 /// A decoded entry of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -10,8 +10,8 @@ pub struct LogEntry {
     pub time_ms: u64,
     /// The request that waits for the reply.
     pub origin: Origin,
-    /// The session, if the caller uses one.
-    pub session: Option<SessionRef>,
+    /// The session or the idempotency key, if the caller uses one.
+    pub once: Option<Once>,
     /// The user; `None` for the cluster itself, and for a request without a user.
     pub caller: Option<Caller>,
     /// What the entry does.
@@ -19,12 +19,12 @@ pub struct LogEntry {
 }
 
 impl LogEntry {
-    /// An entry without a time, a session or a caller.
+    /// An entry without a time, a session, a key or a caller.
     pub fn new(origin: Origin, command: Command) -> LogEntry {
         LogEntry {
             time_ms: 0,
             origin,
-            session: None,
+            once: None,
             caller: None,
             command,
         }
@@ -78,6 +78,7 @@ mod tests {
             ),
             (Command::StandbyPart(Bytes::from_static(&[8, 9])), &[25, 8, 9]),
             (Command::StandbyPart(Bytes::new()), &[25]),
+            (Command::ExpireIdempotencyKeys, &[31]),
             (Command::WallClock { unix_ms: 258 }, &[26, 2, 1, 0, 0, 0, 0, 0, 0]),
         ];
         for (command, expected) in kinds {

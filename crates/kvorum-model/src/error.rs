@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use crate::types::Revision;
+
 /// What a caller can do about an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ErrorKind {
@@ -118,6 +120,17 @@ pub enum Error {
     TooManyJoinTokens,
     /// No such join token.
     JoinTokenNotFound,
+    /// The idempotency key was used with another request.
+    IdempotencyKeyReused,
+    /// The table of idempotency keys is full, or the user has its share of it.
+    TooManyIdempotencyKeys,
+    /// This site has taken over the writes without the idempotency keys, and an unknown key may be one of those.
+    IdempotencyKeysMissing,
+    /// The retry of a keyed transaction cannot get what that has read.
+    ReadsCompacted {
+        /// The revision after the transaction.
+        revision: Revision,
+    },
 }
 
 impl Error {
@@ -135,6 +148,7 @@ impl Error {
             | RequestTooLarge
             | InvalidSortOption
             | SessionMismatch
+            | IdempotencyKeyReused
             | UserEmpty
             | RoleEmpty
             | NameTooLarge { .. }
@@ -148,6 +162,8 @@ impl Error {
             | UserNotFound | RoleExists | RoleNotFound | RoleNotGranted | PermissionNotGranted
             | AuthNotEnabled | FeatureLevelTooLow => ErrorKind::FailedPrecondition,
             TooManySessions | TooManyJoinTokens | NoSpace => ErrorKind::Exhausted,
+            TooManyIdempotencyKeys | IdempotencyKeysMissing => ErrorKind::Exhausted,
+            ReadsCompacted { .. } => ErrorKind::OutOfRange,
             Corrupt => ErrorKind::DataLoss,
             PermissionDenied => ErrorKind::Denied,
             InvalidToken => ErrorKind::Unauthenticated,
@@ -180,6 +196,25 @@ impl fmt::Display for Error {
             LeaseTtlTooLarge => "etcdserver: too large lease TTL",
             SessionExpired => "kvorum: session expired; outcome unknown",
             SessionMismatch => "kvorum: session sequence was used with another request",
+            IdempotencyKeyReused => {
+                "kvorum: the idempotency key was used with another request; repeat that request unchanged, or choose a \
+                 new key for a new write"
+            }
+            TooManyIdempotencyKeys => {
+                "kvorum: no new idempotency key is accepted until older ones expire, because this user has its share of \
+                 their table; try again later, or raise --memory-budget"
+            }
+            IdempotencyKeysMissing => {
+                "kvorum: no new idempotency key is accepted for ten minutes after a switchover with a site whose upgrade \
+                 was not finished; try again later"
+            }
+            ReadsCompacted { revision } => {
+                return write!(
+                    f,
+                    "kvorum: the transaction has run at revision {revision}, but what it has read is compacted; do not \
+                     repeat it, and read its keys again"
+                );
+            }
             TooManySessions => "kvorum: too many sessions; close some or wait for idle ones to expire",
             NoSpace => "etcdserver: mvcc: database space exceeded",
             Corrupt => "etcdserver: corrupt cluster",

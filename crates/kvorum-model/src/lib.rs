@@ -20,7 +20,9 @@ mod validate;
 
 pub use auth::{Access, AuthCommand, Caller, Permission, ROOT_ROLE, ROOT_USER, Secret};
 pub use codec::{DecodeError, SizedCommand};
-pub use command::{Alarm, Command, LeaseProof, LeaseRemainder, MemberRecord, Origin, Reply, SessionRef};
+pub use command::{
+    Alarm, Command, IdempotencyKey, LeaseProof, LeaseRemainder, MemberRecord, Once, Origin, Reply, SessionRef,
+};
 pub use entry::LogEntry;
 pub use error::{Error, ErrorKind};
 pub use setting::{AgreedSources, ClusterSize, Quotas, Setting};

@@ -23,6 +23,8 @@ pub const SESSION_IDLE_MS: u64 = 10 * 60 * 1000;
 /// A session unused for so long, in entry time (ms), is not expected to be asked for an outcome again, and goes first
 /// where kept replies take too much memory. Clients give up earlier: kvorum's own after 10 s by default.
 pub const SESSION_RETRY_MS: u64 = 60 * 1000;
+/// An idempotency key is kept for at least so long after its write, in entry time (ms).
+pub const IDEMPOTENCY_KEY_MS: u64 = 10 * 60 * 1000;
 /// Longest life of a lease, in seconds (etcd's `MaxLeaseTTL`).
 pub const LEASE_TTL_S_MAX: i64 = 9_000_000_000;
 /// Longest name of a user or a role, in bytes.

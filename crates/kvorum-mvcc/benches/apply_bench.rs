@@ -64,7 +64,7 @@ fn entry(index: u64, keys: u64) -> ApplyEntry {
     let envelope = LogEntry {
         time_ms: index / 30,
         origin,
-        session: None,
+        once: None,
         caller: None,
         command,
     };

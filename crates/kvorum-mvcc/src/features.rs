@@ -85,6 +85,9 @@ pub(crate) const AUTHORS: u32 = 8;
 /// From this level on, a member that forces a new cluster can cancel its own unfinished removal.
 pub(crate) const REMOVAL_CANCELED: u32 = 10;
 
+/// From this level on, entries can have idempotency keys, and sites hand those over. Earlier versions cannot read either.
+pub const IDEMPOTENCY_KEYS: u32 = 11;
+
 /// The highest feature level that a command asks for, if any.
 pub(crate) fn asked_level(command: &Command) -> Option<u32> {
     match command {

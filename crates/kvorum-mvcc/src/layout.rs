@@ -4,6 +4,7 @@
 //! d | esc(key) 00 01 | !main      → sub, record       every retained version, the newest of a key first
 //! r | main | sub                  → kind, prev, key   every retained change, in revision order
 //! s | session [| seq]             → session state
+//! i | expiry | id                 → the outcome under an idempotency key (see `idempotency`)
 //! m | …                           → meta (see `state`)
 //! l g | lease, l k | lease | key   leases and their keys (see `leases`)
 //! a …                             users, roles and permissions (see `auth`)
@@ -24,6 +25,7 @@ pub(crate) const AUTH: u8 = b'a';
 pub(crate) const DATA: u8 = history::VERSION;
 pub(crate) const HISTORY: u8 = history::CHANGE;
 pub(crate) const SESSION: u8 = b's';
+pub(crate) const IDEMPOTENCY: u8 = b'i';
 pub(crate) const LEASE: u8 = b'l';
 pub(crate) const META: u8 = b'm';
 

@@ -22,6 +22,7 @@ pub mod exchange;
 mod features;
 pub mod floor;
 pub mod follow;
+mod idempotency;
 pub mod inspect;
 mod join_tokens;
 mod keys;
@@ -46,7 +47,7 @@ pub mod watch;
 
 pub use auth::{AuthChange, AuthState};
 pub use author::Author;
-pub use features::{FEATURE_LEVEL, SITES};
+pub use features::{FEATURE_LEVEL, IDEMPOTENCY_KEYS, SITES};
 pub use join_tokens::{JoinToken, JoinTokens};
 pub use keys::Metadata;
 pub use kvorum_model::history::TermMark;

@@ -1,4 +1,4 @@
-//! The forms of an answer that are replicated: what the digest covers, and what a session keeps for a retry.
+//! The forms of an answer that are replicated: what the digest covers, and what a session or an idempotency key keeps for a retry.
 
 use bytes::Bytes;
 use kvorum_model::{
@@ -85,6 +85,15 @@ pub(crate) fn shorten_to_outline(result: &Outcome, scarce: bool) -> Bytes {
     [&[OUTLINE], &shorten(&outline(result), scarce)[..]]
         .concat()
         .into()
+}
+
+/// The whole [`outline`] of the outcome, marked as one. Its size follows from the number of operations, and not from any record.
+pub(crate) fn encode_outline(result: &Outcome) -> Bytes {
+    let outline = outline(result);
+    let mut out = Vec::with_capacity(1 + Reply::encoded_len(&outline));
+    out.push(OUTLINE);
+    Reply::encode_result(&outline, &mut out);
+    out.into()
 }
 
 /// Reads a kept outcome, and whether it is marked as an outline.

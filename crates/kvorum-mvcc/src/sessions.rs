@@ -74,10 +74,10 @@ pub(crate) struct Ran {
     pub is_outline: bool,
 }
 
-/// What a session says to a request.
+/// What a session or an idempotency key says to a request.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Admission {
-    /// Run it, then [`Sessions::keep`] the outcome.
+    /// Run it, then keep the outcome.
     Run,
     /// It ran before: this came of it.
     Again(Ran),

@@ -5,6 +5,11 @@ use super::MemberOptions;
 /// The default memory budget, in bytes. A smaller budget shrinks all [`MemoryParts`] proportionally.
 pub const MEMORY_BUDGET: usize = 2 << 30;
 
+/// The budget has one idempotency key for each so many bytes. A key takes about 100 of them.
+const BYTES_PER_IDEMPOTENCY_KEY: usize = 2048;
+/// A larger table would make the start of a member and a switchover slow.
+const IDEMPOTENCY_KEYS_MAX: usize = 1 << 22;
+
 /// The share of the memory budget for each cache and index, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemoryParts {
@@ -20,6 +25,11 @@ pub struct MemoryParts {
 }
 
 impl MemberOptions {
+    /// The size of the table of idempotency keys, up to which this member proposes new ones.
+    pub fn idempotency_keys_max(&self) -> u32 {
+        (self.memory_budget / BYTES_PER_IDEMPOTENCY_KEY).min(IDEMPOTENCY_KEYS_MAX) as u32
+    }
+
     /// Divides the memory budget. A budget above the default enlarges only the index of live keys (`key_index` and
     /// `places`), which grows with the number of keys. The caches would not benefit from more memory.
     pub fn memory_parts(&self) -> MemoryParts {

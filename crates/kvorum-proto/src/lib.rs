@@ -19,7 +19,7 @@ mod status;
 
 pub use etcd_error::EtcdError;
 pub use reason::{REASON, Reason};
-pub use status::{OUTCOME, Outcome, Rejected, refused, status_of};
+pub use status::{OUTCOME, Outcome, REVISION, Rejected, refused, status_of};
 
 /// The request metadata that chooses the format of `Maintenance.Snapshot`: `etcd` or `kvorum`.
 pub const SNAPSHOT_FORMAT: &str = "kvorum-snapshot-format";

@@ -27,9 +27,15 @@ pub enum Reason {
     PeerPort,
     /// A call in plaintext has reached a port with TLS. Such a port cannot send a trailer.
     TlsNeeded,
+    /// The idempotency key belongs to another request.
+    KeyReused,
+    /// New idempotency keys are refused for a while.
+    NoNewKeys,
+    /// A keyed transaction has run, and what it has read is compacted. The trailer [`crate::REVISION`] says when it ran.
+    ReadsCompacted,
 }
 
-const CODES: [(Reason, &str); 8] = [
+const CODES: [(Reason, &str); 11] = [
     (Reason::SessionExpired, "session-expired"),
     (Reason::TooFewMembers, "too-few-members"),
     (Reason::TokenNeeded, "token-needed"),
@@ -38,6 +44,9 @@ const CODES: [(Reason, &str); 8] = [
     (Reason::WritesElsewhere, "writes-elsewhere"),
     (Reason::PeerPort, "peer-port"),
     (Reason::TlsNeeded, "tls-needed"),
+    (Reason::KeyReused, "key-reused"),
+    (Reason::NoNewKeys, "no-new-keys"),
+    (Reason::ReadsCompacted, "reads-compacted"),
 ];
 
 impl Reason {

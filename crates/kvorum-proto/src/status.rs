@@ -8,6 +8,8 @@ use crate::Reason;
 
 /// Trailer (gRPC) or header (REST) of every failed write; see [`Outcome`].
 pub const OUTCOME: &str = "kvorum-outcome";
+/// Trailer or header with the revision at which a key was read or compared, or at which a write has run.
+pub const REVISION: &str = "kvorum-revision";
 
 /// What became of a write that failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -40,7 +42,7 @@ impl Outcome {
     /// session's request nobody knows any more what it once did.
     pub fn of_error(error: &Error) -> Outcome {
         match error {
-            Error::SessionExpired => Outcome::Unknown,
+            Error::SessionExpired | Error::ReadsCompacted { .. } => Outcome::Unknown,
             _ => Outcome::NotApplied,
         }
     }
@@ -84,6 +86,15 @@ pub fn status_of(error: &Error) -> Status {
     };
     match error {
         Error::SessionExpired => Reason::SessionExpired.refusal(code, error.to_string()),
+        Error::IdempotencyKeyReused => Reason::KeyReused.refusal(code, error.to_string()),
+        Error::TooManyIdempotencyKeys | Error::IdempotencyKeysMissing => {
+            Reason::NoNewKeys.refusal(code, error.to_string())
+        }
+        Error::ReadsCompacted { revision } => {
+            let mut status = Reason::ReadsCompacted.refusal(code, error.to_string());
+            status.metadata_mut().insert(REVISION, (*revision).into());
+            status
+        }
         _ => Status::new(code, error.to_string()),
     }
 }

@@ -130,6 +130,7 @@ impl<S: Store> ApplyDriver<S> {
     pub fn housekeeping(&self, time_ms: u64) -> Housekeeping {
         Housekeeping {
             expired_sessions: self.machine.expired_sessions(time_ms),
+            has_expired_idempotency_keys: self.machine.has_expired_idempotency_keys(time_ms),
             compact_to: self.machine.compaction_target(time_ms),
         }
     }

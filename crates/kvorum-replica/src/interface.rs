@@ -237,6 +237,8 @@ pub struct ApplyReport {
 pub struct Housekeeping {
     /// Sessions unused for too long.
     pub expired_sessions: Vec<u64>,
+    /// Whether the time of some idempotency keys is over.
+    pub has_expired_idempotency_keys: bool,
     /// Forget history up to here.
     pub compact_to: Option<Revision>,
 }

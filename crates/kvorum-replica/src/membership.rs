@@ -550,6 +550,10 @@ impl Replica {
             self.look_again_soon(context.now);
             self.propose_internal(context, vec![Command::ExpireSessions(found.expired_sessions)]);
         }
+        if found.has_expired_idempotency_keys {
+            self.look_again_soon(context.now);
+            self.propose_internal(context, vec![Command::ExpireIdempotencyKeys]);
+        }
         if let Some(revision) = found.compact_to
             && self.options.compacts_by_age
         {

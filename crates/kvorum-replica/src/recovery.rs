@@ -90,7 +90,7 @@ pub fn sole_voter_write(raft: &Raft, unix_ms: u64) -> Write {
             boot: 0,
             seq: Replica::INTERNAL,
         },
-        session: None,
+        once: None,
         caller: None,
         command: Command::Batch(
             others()

@@ -117,6 +117,7 @@ async fn pull(
     let feature_level = announced_level(&request)?;
     let until = context.deadline.min(Instant::now() + WAIT);
     while wish.leases.is_none()
+        && wish.handover_from.is_none()
         && api.handle.state().facts().revision <= wish.revision
         && Instant::now() < until
     {

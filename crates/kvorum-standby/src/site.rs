@@ -400,10 +400,7 @@ impl Session<'_> {
     async fn run(&self) -> Result<(), Failure> {
         let remote = self.find_source().await?;
         remote.check_floor().await?;
-        let copier = Copier {
-            own: self,
-            remote: &remote,
-        };
+        let copier = Copier::new(self, &remote);
         copier.open().await?;
         let checks = self.leader.handle.standby_checks();
         let (mut complete_at, mut last) = (Instant::now(), Copied::Changes);
@@ -433,6 +430,8 @@ impl Session<'_> {
             }
             sleep(PULL_INTERVAL.saturating_sub(started.elapsed())).await;
         }
+        // A full table may take longer than the switch itself is allowed to.
+        copier.copy_idempotency_keys().await?;
         self.refuse_duplicate().await?;
         tracing::info!("switchover: stopping the primary's writes");
         let switched = tokio::time::timeout(SWITCH_TIMEOUT, copier.switch()).await;

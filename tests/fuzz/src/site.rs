@@ -48,6 +48,7 @@ const WISH: Wish = Wish {
     revision: 1,
     auth_revision: 0,
     is_auth_enabled: false,
+    handover_from: None,
     leases: Some(0),
 };
 

@@ -93,7 +93,7 @@ fn put(index: u64, caller: Option<&Caller>) -> Bytes {
     LogEntry {
         time_ms: index / 30,
         origin,
-        session: None,
+        once: None,
         caller: caller.cloned(),
         command,
     }

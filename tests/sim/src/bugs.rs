@@ -66,11 +66,15 @@ pub enum Bug {
     SnapshotNotCompared,
     /// The applier holds all records that its entries touch, on every member.
     ApplierUnlimited,
+    /// A retry goes out under a new idempotency key.
+    RetryWithNewKey,
+    /// All members alike forget an idempotency key at the next keyed write, so their digests agree.
+    KeysExpireEarly,
 }
 
 impl Bug {
     /// All of them.
-    pub const ALL: [Bug; 30] = [
+    pub const ALL: [Bug; 32] = [
         Bug::PersistedTooEarly,
         Bug::SyncDropped,
         Bug::VoteNotWritten,
@@ -101,11 +105,18 @@ impl Bug {
         Bug::ConflictEnds,
         Bug::SnapshotNotCompared,
         Bug::ApplierUnlimited,
+        Bug::RetryWithNewKey,
+        Bug::KeysExpireEarly,
     ];
 
     /// Whether only a disaster shows it.
     pub fn needs_disaster(self) -> bool {
         matches!(self, Bug::ConflictEnds | Bug::SnapshotNotCompared)
+    }
+
+    /// Whether only clients with idempotency keys show it.
+    pub fn needs_keys(self) -> bool {
+        matches!(self, Bug::RetryWithNewKey | Bug::KeysExpireEarly)
     }
 
     /// Whether the checks on running members are switched off for it: they would see at once what recovery, the

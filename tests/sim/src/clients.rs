@@ -1,15 +1,16 @@
 //! Clients: each does one operation after the other, waits only so long, and says in the history what it was told.
 //!
 //! Half of them use sessions: they send a request again, on another member, until they know what became of it. The
-//! others retry only what certainly was not applied. Every value is written once, so that an answer tells which
-//! write it saw.
+//! others retry only what certainly was not applied, unless their world gives them idempotency keys. Every value is
+//! written once, so that an answer tells which write it saw.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use kvorum_model::{
-    Command, Compare, CompareResult, CompareTarget, DeleteRangeRequest, Error, KeyRange, KeyValue,
-    PutRequest, RangeRequest, RangeResponse, Reply, RequestOp, ResponseOp, Revision, SessionRef, TxnRequest,
+    Command, Compare, CompareResult, CompareTarget, DeleteRangeRequest, Error, IdempotencyKey, KeyRange,
+    KeyValue, Once, PutRequest, RangeRequest, RangeResponse, Reply, RequestOp, ResponseOp, Revision,
+    SessionRef, TxnRequest,
 };
 use kvorum_raft::{MemberId, Micros};
 use kvorum_replica::{LeaseAnswer, LeaseAsk};
@@ -19,6 +20,7 @@ use kvorum_testkit::check::{
 
 use crate::bugs::Bug;
 use crate::env::{Env, Event};
+use crate::keyed;
 use crate::marks::Mark;
 
 /// What a client sends.
@@ -27,7 +29,7 @@ pub(crate) enum Request {
     /// A command for the log.
     Write {
         command: Command,
-        session: Option<SessionRef>,
+        once: Option<Once>,
         patience: Micros,
     },
     /// A question about a lease.
@@ -93,6 +95,7 @@ struct Work {
     goal: Goal,
     /// The request's number in the client's session.
     session_seq: Option<u64>,
+    key: Option<IdempotencyKey>,
     /// An earlier try may have taken effect, or may yet.
     maybe: bool,
     tries: u32,
@@ -104,6 +107,7 @@ struct Work {
 pub(crate) struct Client {
     id: usize,
     uses_sessions: bool,
+    uses_keys: bool,
     session: Option<(u64, u64)>,
     work: Option<Work>,
     /// Numbers the requests sent: answers to others come too late.
@@ -127,6 +131,7 @@ impl Client {
             only: None,
             queue_length: 1,
             uses_sessions: id.is_multiple_of(2),
+            uses_keys: false,
             session: None,
             work: None,
             attempt: 0,
@@ -134,6 +139,15 @@ impl Client {
             seen: BTreeMap::new(),
             revision: 0,
             stopping: false,
+        }
+    }
+
+    /// A client that retries its writes under idempotency keys.
+    pub(crate) fn with_keys(id: usize) -> Client {
+        Client {
+            uses_sessions: false,
+            uses_keys: true,
+            ..Client::new(id)
         }
     }
 
@@ -188,6 +202,7 @@ impl Client {
         self.work = Some(Work {
             goal,
             session_seq,
+            key: (self.uses_keys && is_write).then(|| keyed::key(self.id, self.attempt)),
             maybe: false,
             tries: 0,
             give_up_at,
@@ -206,18 +221,22 @@ impl Client {
             .zip(work.session_seq)
             .map(|((id, _), seq)| SessionRef { id, seq });
         let session = session.filter(|_| work.tries == 1 || !env.has_bug(Bug::RetryWithoutSession));
+        if env.has_bug(Bug::RetryWithNewKey) {
+            work.key = work.key.map(|_| keyed::key(self.id, self.attempt));
+        }
+        let once = session.map(Once::Session).or(work.key.map(Once::Key));
         let request = match &work.goal {
             Goal::Register => Request::Write {
                 command: Command::Register,
-                session: None,
+                once: None,
                 patience,
             },
             Goal::Compact(to) => Request::Write {
                 command: Command::Compact(*to),
-                session: None,
+                once: None,
                 patience,
             },
-            Goal::Operation(op, _) => request_of(op, session, patience),
+            Goal::Operation(op, _) => request_of(op, once, patience),
         };
         let members = self.only.as_ref().map_or(members, std::slice::from_ref);
         env.ask(self.id, self.attempt, members, patience, request);
@@ -245,6 +264,18 @@ impl Client {
                 work.maybe = true;
                 self.finish(env, history, None);
             }
+            Answer::Applied {
+                result: Err(Error::ReadsCompacted { .. }),
+                ..
+            } => {
+                work.maybe = true;
+                self.finish(env, history, None);
+            }
+            // Neither is recorded, so an earlier try may still take effect.
+            Answer::Applied {
+                result: Err(Error::TooManyIdempotencyKeys | Error::FeatureLevelTooLow),
+                ..
+            } => self.finish(env, history, None),
             Answer::Applied { revision, result } => {
                 let told = Some((revision, result));
                 self.finish(
@@ -284,7 +315,7 @@ impl Client {
     fn failed(&mut self, env: &mut Env, history: &mut History, members: &[MemberId]) {
         let Some(work) = &self.work else { return };
         let is_read = matches!(&work.goal, Goal::Operation(op, _) if !op.is_write());
-        let may_retry = !work.maybe || is_read || work.session_seq.is_some();
+        let may_retry = !work.maybe || is_read || work.session_seq.is_some() || work.key.is_some();
         if may_retry && env.now < work.give_up_at {
             self.send(env, members);
         } else {
@@ -460,7 +491,7 @@ fn check_listed(puts: &[Pair], revision: Revision, listed: &RangeResponse) -> Re
     }
 }
 
-fn request_of(op: &Op, session: Option<SessionRef>, patience: Micros) -> Request {
+fn request_of(op: &Op, once: Option<Once>, patience: Micros) -> Request {
     let put = |key: &Bytes, value: &Bytes| PutRequest {
         key: key.clone(),
         value: value.clone(),
@@ -468,7 +499,7 @@ fn request_of(op: &Op, session: Option<SessionRef>, patience: Micros) -> Request
     };
     let write = |command| Request::Write {
         command,
-        session,
+        once,
         patience,
     };
     let read = |range| Request::Read {

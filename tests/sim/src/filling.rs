@@ -187,7 +187,7 @@ impl Operator {
         let members: Vec<MemberId> = hosts.keys().copied().collect();
         let request = Request::Write {
             command,
-            session: None,
+            once: None,
             patience: SECOND,
         };
         env.ask(0, self.attempt, &members, SECOND, request);

@@ -20,6 +20,8 @@ pub enum Kind {
     Upgrade,
     /// See [`Plan::disaster`].
     Disaster,
+    /// See [`Plan::keyed`]. Every sixteenth world lasts until the first keys have expired.
+    Keyed,
     /// See [`run_with_expiry`](crate::run_with_expiry).
     Expiry,
     /// See [`run_filling`](crate::run_filling).
@@ -43,6 +45,7 @@ impl Kind {
         Kind::Filling,
         Kind::Trial,
         Kind::Incident,
+        Kind::Keyed,
     ];
 
     /// Its name in commands.
@@ -78,6 +81,15 @@ impl Kind {
                 duration: 30_000_000,
                 ..busy
             },
+            Kind::Keyed => Plan {
+                keyed: true,
+                duration: if seed.is_multiple_of(16) {
+                    630_000_000
+                } else {
+                    20_000_000
+                },
+                ..busy
+            },
             Kind::Filling => filling::plan(seed),
             Kind::Trial => Trial::plan(seed),
             Kind::Incident => Incident::plan(seed),
@@ -90,7 +102,7 @@ impl Kind {
         let script = match self {
             Kind::Wide | Kind::Long => Some(Script::Wide),
             Kind::Rescue => Some(Script::Rescue),
-            Kind::Busy | Kind::Upgrade | Kind::Disaster => None,
+            Kind::Busy | Kind::Upgrade | Kind::Disaster | Kind::Keyed => None,
             Kind::Expiry => Some(Script::Expiry),
             Kind::Filling => Some(Script::Filling(None)),
             Kind::Trial => Some(Trial::ALL[turn % Trial::ALL.len()].script(plan.seed, false)),

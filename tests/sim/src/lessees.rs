@@ -189,7 +189,7 @@ impl Lessee {
         let patience = env.patience(2);
         let request = Request::Write {
             command,
-            session: None,
+            once: None,
             patience,
         };
         self.send(env, members, patience, request);

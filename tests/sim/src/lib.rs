@@ -31,6 +31,7 @@ mod env;
 mod filling;
 mod host;
 mod incidents;
+mod keyed;
 mod kinds;
 mod lanes;
 mod lessees;

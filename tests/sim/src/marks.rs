@@ -48,6 +48,12 @@ marks! {
     WriteUnknown,
     /// A session's request was applied twice and took effect once.
     SessionRetryDeduplicated,
+    /// A retry under an idempotency key got the outcome of an earlier entry.
+    KeyedRetryReplayed,
+    /// A new idempotency key found no room.
+    KeyTableFull,
+    /// An idempotency key was removed after its time.
+    KeyExpired,
     /// A write was forwarded to a member that did not lead any more.
     ForwardRefused,
     /// A forward was never sent, and its sender knew.

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use kvorum_model::{LogEntry, Origin, RangeRequest, SessionRef};
+use kvorum_model::{LogEntry, Once, Origin, RangeRequest, SessionRef};
 use kvorum_mvcc::{FEATURE_LEVEL, MemView, ReadView, SnapshotReader, StateMachine};
 use kvorum_raft::{AppendResult, Entry, Index, MemberId, MessageBody, Micros, Term, Token};
 use kvorum_replica::peers::Links;
@@ -293,7 +293,7 @@ impl Process {
             }
             Request::Write {
                 command,
-                session,
+                once,
                 patience,
             } => {
                 let origin = Origin {
@@ -304,7 +304,7 @@ impl Process {
                 let command = LogEntry {
                     time_ms: 0,
                     origin,
-                    session,
+                    once,
                     caller: None,
                     command,
                 }
@@ -792,7 +792,10 @@ impl Process {
 
     /// The session of an encoded command, if it has one.
     pub(crate) fn session_of(data: &Bytes) -> Option<SessionRef> {
-        LogEntry::decode(data.clone()).ok()?.session
+        match LogEntry::decode(data.clone()).ok()?.once? {
+            Once::Session(session) => Some(session),
+            Once::Key(_) => None,
+        }
     }
 }
 

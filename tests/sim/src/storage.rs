@@ -14,6 +14,7 @@ use crate::clients::Answer;
 use crate::damage::Rot;
 use crate::env::{Env, Event, ProcessEvent};
 use crate::filling::SpaceBug;
+use crate::keyed;
 use crate::marks::Mark;
 use crate::process::Process;
 use crate::trials::Trial;
@@ -413,6 +414,10 @@ impl Process {
                 entry.data = data.into();
             }
         }
+        if env.has_bug(Bug::KeysExpireEarly) {
+            entries.iter_mut().for_each(keyed::outlast_all_keys);
+        }
+        let keys_before = self.assembly.apply.machine().idempotency_keys();
         // Members differ in this, and must still reach the same digests.
         self.assembly
             .apply
@@ -468,6 +473,12 @@ impl Process {
                 Err(error) => env.fail(format!("member {} cannot read an answer: {error}", self.id)),
             }
         }
+        keyed::note_marks(
+            env,
+            keys_before,
+            self.assembly.apply.machine().idempotency_keys(),
+            &replies,
+        );
         for applied in replies {
             let answer = Answer::Applied {
                 revision: applied.revision,

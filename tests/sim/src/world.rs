@@ -60,6 +60,8 @@ pub struct Plan {
     pub upgrade: bool,
     /// A majority comes back from old copies, and acknowledged writes are lost; nothing else goes wrong.
     pub disaster: bool,
+    /// Half of the clients retry under idempotency keys, in a table that they can fill.
+    pub keyed: bool,
     /// Keep the trace as text.
     pub trace: bool,
 }
@@ -74,6 +76,7 @@ impl Plan {
             bug: None,
             upgrade: false,
             disaster: false,
+            keyed: false,
             trace: false,
         }
     }
@@ -303,7 +306,11 @@ impl World {
 
     fn begin_clients_and_faults(&mut self, plan: &Plan) {
         let env = &mut self.env;
-        let clients: Vec<Client> = (0..env.profile.clients as usize).map(Client::new).collect();
+        let client = |id: usize| match plan.keyed && !id.is_multiple_of(2) {
+            true => Client::with_keys(id),
+            false => Client::new(id),
+        };
+        let clients: Vec<Client> = (0..env.profile.clients as usize).map(client).collect();
         for client in 0..clients.len() {
             let delay = env.random.below(1_000_000);
             env.schedule(delay, Event::Turn { client });

@@ -141,6 +141,7 @@ fn b_many_worlds_heal_and_every_mark_is_reached() {
     let busy_worlds = kvorum_testkit::count_from("KVORUM_SIM_SEEDS", 15);
     let mut reports = heal(Kind::Busy, FIRST_SEED..FIRST_SEED + busy_worlds);
     reports.extend(heal(Kind::Wide, FIRST_SEED..FIRST_SEED + 8 * busy_worlds));
+    reports.extend(heal(Kind::Keyed, 14..18));
     let mut marks = Marks::default();
     reports.iter().for_each(|report| marks.add(&report.marks));
     let missing = marks.missing().into_iter();
@@ -192,6 +193,7 @@ fn find_bugs(bugs: &[Bug]) {
             let report = run(&Plan {
                 bug: Some(bug),
                 disaster: bug.needs_disaster(),
+                keyed: bug.needs_keys(),
                 ..Plan::new(seed)
             });
             report.failure.map(|failure| (seed, failure))
@@ -299,4 +301,14 @@ fn h_writes_of_callers_that_left_are_not_proposed() {
     assert_eq!(Incident::CallersLeave.run(1).failure, None);
     let failure = Incident::CallersLeave.run_with_bug(1).failure.unwrap();
     assert!(failure.contains("whose caller has been gone"), "{failure}");
+}
+
+#[test]
+fn i_retries_under_idempotency_keys_take_effect_once() {
+    let reports = heal(Kind::Keyed, 1..2);
+    assert!(
+        reports[0].marks.count(Mark::KeyedRetryReplayed) > 0,
+        "{:?}",
+        reports[0].marks
+    );
 }

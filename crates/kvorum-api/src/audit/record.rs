@@ -343,6 +343,7 @@ impl Target {
             | Command::UseJoinToken { .. }
             | Command::Register
             | Command::ExpireSessions(_)
+            | Command::ExpireIdempotencyKeys
             | Command::ClusterInit { .. }
             | Command::PublishMember(_)
             | Command::AddMember(_)

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use kvorum_model::{Caller, Command, Error, LogEntry, Origin, Reply, SessionRef};
+use kvorum_model::{Caller, Command, Error, LogEntry, Once, Origin, Reply};
 use kvorum_mvcc::Applied;
 use kvorum_proto::Outcome;
 use kvorum_proto::kvorum::v1::{PeerWriteRequest, PeerWriteResponse};
@@ -24,14 +24,14 @@ pub(crate) async fn by_leader(
     api: &MemberApi,
     command: Command,
     caller: Option<Caller>,
-    session: Option<SessionRef>,
+    once: Option<Once>,
     deadline: Instant,
 ) -> Result<Applied, RequestError> {
     let origin = Origin::default();
     let entry = LogEntry {
         time_ms: 0,
         origin,
-        session,
+        once,
         caller,
         command,
     };
@@ -80,7 +80,7 @@ pub async fn for_member(
     let entry = LogEntry::decode(request.envelope)
         .map_err(|error| Outcome::NotApplied.mark(Status::invalid_argument(error.to_string())))?;
     let deadline = handle.deadline(Some(Duration::from_millis(request.timeout_ms.into())));
-    let written = handle.write(entry.command, entry.caller, entry.session, deadline);
+    let written = handle.write(entry.command, entry.caller, entry.once, deadline);
     let applied = written.await?;
     let mut result = Vec::new();
     Reply::encode_result(&applied.result, &mut result);

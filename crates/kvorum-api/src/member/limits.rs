@@ -100,6 +100,12 @@ impl MemberApi {
                 largest: None,
             },
             Usage {
+                name: "idempotency-keys",
+                used: self.handle.store_metrics().idempotency_keys,
+                max: self.options.idempotency_keys_max().into(),
+                largest: None,
+            },
+            Usage {
                 name: "leases",
                 used: self.handle.status().leases as u64,
                 max: (self.options.memory_budget / LEASES_PART / LEASE_BYTES) as u64,

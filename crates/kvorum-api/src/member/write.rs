@@ -54,6 +54,7 @@ impl MemberApi {
         unread: &mut Option<Box<Unread>>,
     ) -> Result<Applied, RequestError> {
         context.check_leader(&self.handle).map_err(Cause::not_applied)?;
+        let once = context.once().map_err(Cause::in_doubt)?;
         let limits = context.limits(&self.handle);
         let sized = SizedCommand::new(command);
         trace::note_write(command, sized.encoded_len());
@@ -72,8 +73,7 @@ impl MemberApi {
         };
 
         // The room is checked after the turn, because the writes ahead may have taken it.
-        let claim = match command
-            .needs_space()
+        let claim = match (command.needs_space() && !context.only_replays())
             .then(|| self.admit_at_once(cost.stored_bytes))
         {
             None => None,
@@ -97,10 +97,10 @@ impl MemberApi {
             claim,
             turn: turns.costly,
         };
-        let (session, deadline) = (context.session, context.deadline);
+        let deadline = context.deadline;
         let mut result = self
             .handle
-            .propose(&limits, sized, caller.as_ref(), session, deadline, unread)
+            .propose(&limits, sized, caller.as_ref(), once, deadline, unread)
             .await;
         // The errors below can mean that the permission check used outdated users and roles. Now that this member has
         // applied the rejected write, they are up to date, so check again and retry. Do not retry in a client session:
@@ -118,12 +118,12 @@ impl MemberApi {
                 caller = again;
                 result = self
                     .handle
-                    .propose(&limits, sized, caller.as_ref(), session, deadline, unread)
+                    .propose(&limits, sized, caller.as_ref(), once, deadline, unread)
                     .await;
             }
         }
         if self.must_delegate(&result) {
-            result = delegation::by_leader(self, command.clone(), caller, session, deadline).await;
+            result = delegation::by_leader(self, command.clone(), caller, once, deadline).await;
         }
         if result.as_ref().is_err_and(|error| error.refusal().is_none()) {
             self.metrics.proposals_failed.add_one();

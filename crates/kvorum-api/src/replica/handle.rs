@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, RwLock};
 use std::time::{Duration, Instant};
 
-use kvorum_model::{Caller, Command, CommandLimits, Origin, SessionRef, SizedCommand};
+use kvorum_model::{Caller, Command, CommandLimits, Once, Origin, SizedCommand};
 use kvorum_mvcc::{Applied, AuthChange, Unread};
 use kvorum_options::AuthOptions;
 use kvorum_proto::Outcome;
@@ -57,6 +57,8 @@ pub struct StoreMetrics {
     pub disk_bytes: u64,
     /// Number of open sessions.
     pub sessions: u64,
+    /// Number of idempotency keys.
+    pub idempotency_keys: u64,
 }
 
 /// The state of the store's background work, published with its [`StoreMetrics`].
@@ -588,10 +590,10 @@ impl ReplicaHandle {
         &self,
         command: Command,
         caller: Option<Caller>,
-        session: Option<SessionRef>,
+        once: Option<Once>,
         deadline: Instant,
     ) -> Result<Applied, RequestError> {
-        self.propose_and_read(&self.limits(), command, caller, session, deadline)
+        self.propose_and_read(&self.limits(), command, caller, once, deadline)
             .await
     }
 
@@ -601,12 +603,12 @@ impl ReplicaHandle {
         limits: &CommandLimits,
         command: Command,
         caller: Option<Caller>,
-        session: Option<SessionRef>,
+        once: Option<Once>,
         deadline: Instant,
     ) -> Result<Applied, RequestError> {
         let (command, mut unread) = (SizedCommand::new(&command), None);
         let applied = self
-            .propose(limits, command, caller.as_ref(), session, deadline, &mut unread)
+            .propose(limits, command, caller.as_ref(), once, deadline, &mut unread)
             .await?;
         let Some(unread) = unread else { return Ok(applied) };
         let read = crate::blocking::blocking(move || unread.read(&|_| ANSWER_BYTES_MAX)).await;
@@ -623,7 +625,7 @@ impl ReplicaHandle {
         limits: &CommandLimits,
         command: SizedCommand<'_>,
         caller: Option<&Caller>,
-        session: Option<SessionRef>,
+        once: Option<Once>,
         deadline: Instant,
         unread: &mut Option<Box<Unread>>,
     ) -> Result<Applied, RequestError> {
@@ -650,7 +652,7 @@ impl ReplicaHandle {
         };
         let write = Write {
             seq: wait.id(),
-            command: command.encode_unstamped(origin, session, caller),
+            command: command.encode_unstamped(origin, once, caller),
             deadline: earlier(deadline),
         };
         if let Err(Full) = self.0.submit.write(write) {

@@ -138,7 +138,7 @@ pub(super) fn translate(
     Ok(Some(LogEntry {
         time_ms: 0,
         origin: Origin::default(),
-        session: None,
+        once: None,
         caller,
         command,
     }))

@@ -24,7 +24,7 @@ use crate::hosts::{host_name, host_of_url, is_loopback, is_of_this_machine, is_s
 /// [`crate::certificate::HEADER`].
 const HEADERS: &str = "content-type, authorization, kvorum-session, kvorum-consistency, grpc-timeout, \
     kvorum-include-leased, token, grpc-metadata-token, grpc-metadata-kvorum-status-login, if-match, if-none-match, \
-    last-event-id";
+    last-event-id, idempotency-key";
 /// Response headers that pages may read from `/v1`.
 const EXPOSED_BY_V1: &str = "kvorum-outcome, kvorum-revision, etag";
 /// How long a browser may cache the response to a preflight request, in seconds.

@@ -63,6 +63,11 @@ impl Endpoint {
         )
     }
 
+    /// Whether a write may have an `Idempotency-Key`.
+    pub(super) fn takes_idempotency_key(self) -> bool {
+        matches!(self, Endpoint::V1(route) if route.takes_idempotency_key())
+    }
+
     /// Whether the endpoint supports cross-origin requests, which applications, the console and raft-kv's web UI need.
     pub(super) fn is_for_pages(self) -> bool {
         use Endpoint::*;

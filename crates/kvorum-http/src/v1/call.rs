@@ -2,16 +2,21 @@
 
 use bytes::Bytes;
 use http::request::Parts;
-use kvorum_api::context::Context;
+use kvorum_api::context::{Context, Idempotency};
+use kvorum_api::errors::RequestError;
 use kvorum_api::grpc::routes::Services;
 use kvorum_api::member::MemberApi;
+use kvorum_api::member::access::answers::Answer;
 use kvorum_api::member::access::reads::Answered;
+use kvorum_api::member::keyed::Keyed;
 use kvorum_api::methods::rpc::Rpc;
 use kvorum_api::rpc;
-use kvorum_model::{Command, RangeRequest, RangeResponse, Reply, Revision};
+use kvorum_model::{Command, Error, RangeRequest, RangeResponse, Reply, Revision};
+use kvorum_proto::Outcome;
 use prost_reflect::prost::Message;
 use tonic::Status;
 
+use super::idempotency::Attempt;
 use super::query::Query;
 use crate::calls::Caller;
 
@@ -23,6 +28,8 @@ pub(super) struct Call<'a> {
     pub(super) query: Query,
     /// The decoded rest of the path. It is empty if the route has none.
     pub(super) name: Bytes,
+    /// Set if the request has an idempotency key.
+    pub(super) attempt: Option<Attempt>,
 }
 
 /// A write that the state machine has accepted.
@@ -31,16 +38,78 @@ pub(super) struct Written {
     pub(super) reply: Reply,
 }
 
+impl From<Answer> for Written {
+    fn from(Answer { revision, reply, .. }: Answer) -> Written {
+        Written { revision, reply }
+    }
+}
+
 impl Call<'_> {
     /// Proposes a command, which the metrics count as a call of `method`.
     pub(super) async fn write(&self, method: Rpc, command: Command) -> Result<Written, Status> {
-        let Call { api, context, .. } = self;
-        let write = async { Ok(api.write(context, command).await?) };
-        let answer = api.counted(method, write).await?.into_inner();
-        Ok(Written {
-            revision: answer.revision,
-            reply: answer.reply,
-        })
+        let write = async { Ok(self.propose(&self.context, command).await?) };
+        Ok(self.api.counted(method, write).await?.into_inner().into())
+    }
+
+    /// Proposes the request's write, under its idempotency key if it has one.
+    pub(super) async fn propose(&self, context: &Context, command: Command) -> Result<Answer, RequestError> {
+        match &self.attempt {
+            None => self.api.write(context, command).await,
+            // Boxed, so that the future of other writes stays small.
+            Some(attempt) => Box::pin(self.write_once(context, attempt, attempt.keyed, command)).await,
+        }
+    }
+
+    /// Like [`Call::write`] for a keyed command whose lease this member provides. Returns `None` if that lease does not exist, which
+    /// leaves the key unused.
+    pub(super) async fn try_write(
+        &self,
+        attempt: &Attempt,
+        method: Rpc,
+        command: Command,
+    ) -> Result<Option<Written>, Status> {
+        let keyed = Keyed {
+            keeps_refusal: false,
+            ..attempt.keyed
+        };
+        let write = async {
+            match self.write_once(&self.context, attempt, keyed, command).await {
+                Err(error) if error.refusal() == Some(&Error::LeaseNotFound) => Ok(None),
+                written => Ok(Some(written?.into())),
+            }
+        };
+        Ok(self.api.counted(method, write).await?.into_inner())
+    }
+
+    async fn write_once(
+        &self,
+        context: &Context,
+        attempt: &Attempt,
+        keyed: Keyed,
+        command: Command,
+    ) -> Result<Answer, RequestError> {
+        let written = self.api.write_once(context, keyed, command).await;
+        if !written
+            .as_ref()
+            .is_err_and(|error| error.outcome != Some(Outcome::NotApplied))
+        {
+            attempt.note_recorded();
+        }
+        written
+    }
+
+    /// The same request, for the steps that prepare its write, and may be repeated.
+    pub(super) fn without_idempotency_key(&self) -> Self {
+        Call {
+            context: Context {
+                idempotency: Idempotency::Off,
+                ..self.context.clone()
+            },
+            query: self.query.clone(),
+            name: self.name.clone(),
+            attempt: None,
+            ..*self
+        }
     }
 
     /// Refuses a command that [`Call::write`] would refuse now. Only a refusal counts as a call of `method`.

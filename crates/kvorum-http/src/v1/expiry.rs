@@ -78,7 +78,7 @@ fn lease_id(key: &[u8], ttl_s: i64, candidate: u64) -> i64 {
     (i64::from_le_bytes(*first) & i64::MAX).max(1)
 }
 
-fn random() -> u64 {
+pub(super) fn random() -> u64 {
     let mut bytes = [0; 8];
     aws_lc_rs::rand::fill(&mut bytes).expect("the system has randomness");
     u64::from_le_bytes(bytes)

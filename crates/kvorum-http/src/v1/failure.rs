@@ -1,6 +1,6 @@
 //! The errors of this API: an HTTP status, a stable code, a message with advice, and the outcome of a write.
 
-use http::header::WWW_AUTHENTICATE;
+use http::header::{RETRY_AFTER, WWW_AUTHENTICATE};
 use http::{HeaderValue, Response, StatusCode};
 use kvorum_api::errors::RequestError;
 use kvorum_model::Revision;
@@ -28,15 +28,17 @@ pub(crate) enum Kind {
     Compacted,
     ConditionFailed,
     TooLarge,
+    KeyReused,
     Overloaded,
     Internal,
     Unavailable,
     NotPrimary,
+    NoNewKeys,
     NoSpace,
 }
 
 /// The HTTP status and the code of each kind.
-const KINDS: [(Kind, u16, &str); 18] = [
+const KINDS: [(Kind, u16, &str); 20] = [
     (Kind::Invalid, 400, "invalid"),
     (Kind::FutureRevision, 400, "future-revision"),
     (Kind::AuthenticationOff, 400, "authentication-off"),
@@ -50,12 +52,17 @@ const KINDS: [(Kind, u16, &str); 18] = [
     (Kind::Compacted, 410, "compacted"),
     (Kind::ConditionFailed, 412, "condition-failed"),
     (Kind::TooLarge, 413, "too-large"),
+    (Kind::KeyReused, 422, "idempotency-key-reused"),
     (Kind::Overloaded, 429, "overloaded"),
     (Kind::Internal, 500, "internal"),
     (Kind::Unavailable, 503, "unavailable"),
     (Kind::NotPrimary, 503, "not-primary"),
+    (Kind::NoNewKeys, 503, "no-new-idempotency-keys"),
     (Kind::NoSpace, 507, "no-space"),
 ];
+
+/// The seconds after which a new idempotency key may find room. Keys expire as fast as they have come.
+const NO_NEW_KEYS_PAUSE: HeaderValue = HeaderValue::from_static("5");
 
 const LOG_IN: &str = "get a token from POST /v1/login, and send it as `Authorization: Bearer TOKEN`";
 const NEW_LEASE: &str = "the lease has expired or was revoked, so grant a new one";
@@ -93,7 +100,7 @@ pub(crate) struct Failure {
     pub(super) kind: Kind,
     message: String,
     outcome: Outcome,
-    /// The revision at which a key was missing, or a condition was false.
+    /// The revision at which a key was missing, a condition was false, or a transaction has run.
     revision: Option<Revision>,
     /// The place of the first false condition of a transaction.
     condition: Option<usize>,
@@ -170,6 +177,9 @@ impl Failure {
         if let Some(revision) = self.revision {
             headers.insert(REVISION, revision.into());
         }
+        if self.kind == Kind::NoNewKeys {
+            headers.insert(RETRY_AFTER, NO_NEW_KEYS_PAUSE);
+        }
         if self.kind == Kind::Unauthenticated {
             headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
         }
@@ -191,7 +201,13 @@ impl From<Status> for Failure {
             None => Failure::new(kind_of(&status), cause),
         };
         // As on the gRPC port, only the code that has refused a write may say that it was not applied.
-        failure.with_outcome(Outcome::of(&status).unwrap_or(Outcome::Unknown))
+        let outcome = Outcome::of(&status).unwrap_or(Outcome::Unknown);
+        let revision = status.metadata().get(REVISION);
+        Failure {
+            outcome,
+            revision: revision.and_then(|revision| revision.to_str().ok()?.parse().ok()),
+            ..failure
+        }
     }
 }
 
@@ -216,11 +232,12 @@ impl From<Failed> for Failure {
 
 /// The kind of an error that kvorum has worded itself. Such a text has its own advice.
 fn kind_of(status: &Status) -> Kind {
-    if matches!(
-        Reason::of(status),
-        Some(Reason::WritesElsewhere | Reason::OnlyLocalReads)
-    ) {
-        return Kind::NotPrimary;
+    match Reason::of(status) {
+        Some(Reason::WritesElsewhere | Reason::OnlyLocalReads) => return Kind::NotPrimary,
+        Some(Reason::KeyReused) => return Kind::KeyReused,
+        Some(Reason::NoNewKeys) => return Kind::NoNewKeys,
+        Some(Reason::ReadsCompacted) => return Kind::Compacted,
+        _ => {}
     }
     match status.code() {
         Code::InvalidArgument | Code::OutOfRange | Code::FailedPrecondition => Kind::Invalid,

@@ -14,6 +14,7 @@ use serde_json::json;
 use tonic::body::Body;
 
 use super::call::{Call, Written, read};
+use super::idempotency::Attempt;
 use super::leases::LeaseId;
 use super::{Answer, Failure, Kind, REVISION, Route, expiry};
 use crate::answers::{holding, json_response};
@@ -94,6 +95,9 @@ async fn put_expiring(
     ttl_s: i64,
     put: impl Fn(LeaseId) -> Command,
 ) -> Result<Written, Failure> {
+    if let Some(attempt) = &call.attempt {
+        return put_expiring_once(call, attempt, precondition, key, ttl_s, put).await;
+    }
     // A put that is bound to fail must neither leave a lease nor renew that of the present value.
     check_precondition(call, precondition, key)
         .await
@@ -109,10 +113,35 @@ async fn put_expiring(
             written => return written,
         }
     }
-    Err(Failure::new(
+    Err(lease_keeps_ending())
+}
+
+/// Like [`put_expiring`] under an idempotency key. The put is first proposed with a lease that does not exist. That makes all checks,
+/// answers a retry and records a false precondition, before any lease is granted or renewed.
+async fn put_expiring_once(
+    call: &Call<'_>,
+    attempt: &Attempt,
+    precondition: &Precondition,
+    key: &Bytes,
+    ttl_s: i64,
+    put: impl Fn(LeaseId) -> Command,
+) -> Result<Written, Failure> {
+    let mut lease = LeaseId::random();
+    for _ in 0..=EXPIRING_ATTEMPTS {
+        let command = precondition.guard(key, put(lease));
+        if let Some(written) = call.try_write(attempt, rpc!("KV/Put"), command).await? {
+            return unless_false(precondition, written);
+        }
+        lease = expiry::lease_for(&call.without_idempotency_key(), key, ttl_s).await?;
+    }
+    Err(lease_keeps_ending())
+}
+
+fn lease_keeps_ending() -> Failure {
+    Failure::new(
         Kind::Unavailable,
         "the lease for the key keeps ending before the key is written; try again, or choose a longer `ttl`",
-    ))
+    )
 }
 
 /// Waits for a read barrier, and fails if the precondition is false then.
@@ -188,7 +217,15 @@ async fn write_if(
     method: Rpc,
     command: Command,
 ) -> Result<Written, Failure> {
-    let Written { revision, reply } = call.write(method, precondition.guard(key, command)).await?;
+    let written = call.write(method, precondition.guard(key, command)).await?;
+    unless_false(precondition, written)
+}
+
+/// The reply to a guarded command, or the failure of its precondition.
+fn unless_false(
+    precondition: &Precondition,
+    Written { revision, reply }: Written,
+) -> Result<Written, Failure> {
     match precondition.guarded_reply(reply) {
         Some(reply) => Ok(Written { revision, reply }),
         None => Err(Failure::from(Failed::Precondition).at(revision)),

@@ -3,13 +3,16 @@
 use std::fmt;
 
 use http::StatusCode;
+use kvorum_api::errors::unexpected_reply;
+use kvorum_api::rpc;
+use kvorum_model::{Command, Reply};
 use kvorum_proto::etcdserverpb as pb;
 use serde_json::json;
 
 use super::call::Call;
 use super::keys::with_revision;
 use super::query::Query;
-use super::{Answer, Failure};
+use super::{Answer, Failure, expiry};
 use crate::answers::{in_json_text, json_response};
 
 /// The ID of a lease. It is a hexadecimal string, as on the command line, because JavaScript would round it as a number.
@@ -20,6 +23,11 @@ impl LeaseId {
     pub(super) const NONE: LeaseId = LeaseId(0);
     /// Stands for an ID that is not known yet, where the size of a command is checked.
     pub(super) const LONGEST: LeaseId = LeaseId(i64::MAX);
+
+    /// An ID that no lease has, but for a chance of one in 2⁶³ for each.
+    pub(super) fn random() -> LeaseId {
+        LeaseId((expiry::random() as i64 & i64::MAX).max(1))
+    }
 
     pub(super) fn of(text: &[u8]) -> Result<LeaseId, Failure> {
         let text = String::from_utf8_lossy(text);
@@ -44,12 +52,25 @@ impl fmt::Display for LeaseId {
 
 pub(super) async fn grant(call: &Call<'_>) -> Answer {
     let ttl = call.query.ttl_s()?;
-    let request = pb::LeaseGrantRequest {
-        ttl: ttl.ok_or_else(|| Failure::invalid("`ttl` is missing; add for example ?ttl=30s"))?,
-        id: 0,
-    };
+    let ttl = ttl.ok_or_else(|| Failure::invalid("`ttl` is missing; add for example ?ttl=30s"))?;
+    if call.attempt.is_some() {
+        return grant_once(call, ttl).await;
+    }
+    let request = pb::LeaseGrantRequest { ttl, id: 0 };
     let granted: pb::LeaseGrantResponse = call.grpc("/etcdserverpb.Lease/LeaseGrant", request).await?;
     with_ttl(LeaseId(granted.id), granted.ttl)
+}
+
+/// gRPC has no idempotency keys. A retry proposes another ID, and gets that of the first attempt.
+async fn grant_once(call: &Call<'_>, ttl_s: i64) -> Answer {
+    let LeaseId(id) = LeaseId::random();
+    let written = call
+        .write(rpc!("Lease/LeaseGrant"), Command::LeaseGrant { id, ttl_s })
+        .await?;
+    match written.reply {
+        Reply::LeaseGranted { id, ttl_s } => with_ttl(LeaseId(id), ttl_s),
+        _ => Err(unexpected_reply().into()),
+    }
 }
 
 pub(super) async fn renew(call: &Call<'_>) -> Answer {

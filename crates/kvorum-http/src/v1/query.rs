@@ -9,6 +9,7 @@ use kvorum_model::units::{parse_duration, parse_seconds};
 use super::{Failure, consul};
 use crate::bodies::percent_decoded;
 
+#[derive(Clone)]
 pub(super) struct Query(Vec<(String, Bytes)>);
 
 impl Query {
@@ -44,6 +45,13 @@ impl Query {
             }
         }
         Ok(())
+    }
+
+    /// All parameters, in the order of their names.
+    pub(super) fn sorted(&self) -> Vec<&(String, Bytes)> {
+        let mut pairs = Vec::from_iter(&self.0);
+        pairs.sort_unstable();
+        pairs
     }
 
     pub(super) fn has(&self, name: &str) -> bool {

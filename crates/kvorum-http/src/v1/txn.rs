@@ -24,9 +24,10 @@ pub(super) async fn commit(call: &Call<'_>, body: Bytes) -> Answer {
         ..call.context.clone()
     };
     let run = async {
-        Ok(match request.is_read_only() {
+        // With an idempotency key, also mere gets go through the log, so that each retry reads at the same revision.
+        Ok(match request.is_read_only() && call.attempt.is_none() {
             true => api.read_txn(&context, request).await?,
-            false => api.write(&context, Command::Txn(request)).await?,
+            false => call.propose(&context, Command::Txn(request)).await?,
         })
     };
     let answer = api.counted(rpc!("KV/Txn"), run).await?.into_inner();

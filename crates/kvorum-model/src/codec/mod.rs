@@ -14,7 +14,7 @@ mod request;
 use bytes::Bytes;
 
 use crate::auth::Caller;
-use crate::command::{Command, Origin, Reply, SessionRef};
+use crate::command::{Command, IdempotencyKey, Once, Origin, Reply, SessionRef};
 use crate::entry::LogEntry;
 use crate::error::Error;
 use crate::limits;
@@ -33,6 +33,9 @@ const SESSION_BYTES: usize = 16;
 const FLAG_CALLER: u8 = 2;
 /// A caller without its name: revision and length.
 const CALLER_BYTES: usize = 12;
+/// An [`IdempotencyKey`] stands in the place of the session.
+const FLAG_KEY: u8 = 4;
+const KEY_BYTES: usize = 29;
 
 /// Why bytes are not an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -63,35 +66,64 @@ pub enum DecodeError {
     },
 }
 
+/// The flag that announces a session or a key, and the length of that.
+fn flag_and_len(once: Option<Once>) -> (u8, usize) {
+    match once {
+        None => (0, 0),
+        Some(Once::Session(_)) => (FLAG_SESSION, SESSION_BYTES),
+        Some(Once::Key(_)) => (FLAG_KEY, KEY_BYTES),
+    }
+}
+
 /// How many bytes [`put_header`] puts.
-fn header_len(session: Option<SessionRef>, caller: Option<&Caller>) -> usize {
-    HEADER_BYTES
-        + session.map_or(0, |_| SESSION_BYTES)
-        + caller.map_or(0, |caller| CALLER_BYTES + caller.user.len())
+fn header_len(once: Option<Once>, caller: Option<&Caller>) -> usize {
+    HEADER_BYTES + flag_and_len(once).1 + caller.map_or(0, |caller| CALLER_BYTES + caller.user.len())
 }
 
 /// Everything before the command.
-fn put_header(
-    out: &mut Vec<u8>,
-    time_ms: u64,
-    origin: Origin,
-    session: Option<SessionRef>,
-    caller: Option<&Caller>,
-) {
-    let flags = session.map_or(0, |_| FLAG_SESSION) | caller.map_or(0, |_| FLAG_CALLER);
+fn put_header(out: &mut Vec<u8>, time_ms: u64, origin: Origin, once: Option<Once>, caller: Option<&Caller>) {
+    let flags = flag_and_len(once).0 | caller.map_or(0, |_| FLAG_CALLER);
     out.put(&[VERSION, flags, 0, 0]);
     out.u64(time_ms);
     out.u64(origin.member);
     out.u64(origin.boot);
     out.u64(origin.seq);
-    if let Some(session) = session {
-        out.u64(session.id);
-        out.u64(session.seq);
+    match once {
+        None => {}
+        Some(Once::Session(session)) => {
+            out.u64(session.id);
+            out.u64(session.seq);
+        }
+        Some(Once::Key(key)) => {
+            out.put(&key.name);
+            out.u64(key.request);
+            out.u32(key.keys_max);
+            out.u8(key.keeps_refusal.into());
+        }
     }
     if let Some(caller) = caller {
         out.u64(caller.auth_revision);
         out.bytes(caller.user.as_bytes());
     }
+}
+
+/// Reads the session or the key that `flags` announce.
+#[inline]
+fn read_once(reader: &mut Reader, flags: u8) -> Result<Option<Once>, DecodeError> {
+    Ok(match flags & (FLAG_SESSION | FLAG_KEY) {
+        0 => None,
+        FLAG_SESSION => Some(Once::Session(SessionRef {
+            id: reader.u64("the session")?,
+            seq: reader.u64("the session")?,
+        })),
+        FLAG_KEY => Some(Once::Key(IdempotencyKey {
+            name: reader.u128("the idempotency key")?.to_le_bytes(),
+            request: reader.u64("the idempotency key")?,
+            keys_max: reader.u32("the idempotency key")?,
+            keeps_refusal: reader.flags(1, "idempotency key flags")? != 0,
+        })),
+        _ => return Err(reader.malformed("both a session and an idempotency key")),
+    })
 }
 
 /// A command with its encoded length. The quota, the size limit and the encoder all need the length, and computing it
@@ -122,14 +154,9 @@ impl<'a> SizedCommand<'a> {
     }
 
     /// The bytes of an entry without a time, which the leader stamps.
-    pub fn encode_unstamped(
-        self,
-        origin: Origin,
-        session: Option<SessionRef>,
-        caller: Option<&Caller>,
-    ) -> Bytes {
-        let mut out = Vec::with_capacity(header_len(session, caller) + self.encoded_len);
-        put_header(&mut out, 0, origin, session, caller);
+    pub fn encode_unstamped(self, origin: Origin, once: Option<Once>, caller: Option<&Caller>) -> Bytes {
+        let mut out = Vec::with_capacity(header_len(once, caller) + self.encoded_len);
+        put_header(&mut out, 0, origin, once, caller);
         request::command(&mut out, self.command);
         out.into()
     }
@@ -145,13 +172,13 @@ impl LogEntry {
 
     /// Appends the entry's bytes.
     pub fn encode_into(&self, out: &mut Vec<u8>) {
-        put_header(out, self.time_ms, self.origin, self.session, self.caller.as_ref());
+        put_header(out, self.time_ms, self.origin, self.once, self.caller.as_ref());
         request::command(out, &self.command);
     }
 
     /// How many bytes [`LogEntry::encode`] makes.
     pub fn encoded_len(&self) -> usize {
-        header_len(self.session, self.caller.as_ref()) + self.command.encoded_len()
+        header_len(self.once, self.caller.as_ref()) + self.command.encoded_len()
     }
 
     /// Reads an entry; keys and values share `bytes`.
@@ -159,11 +186,7 @@ impl LogEntry {
         let flags = checked_flags(&bytes)?;
         let (time_ms, origin) = (u64_at(&bytes, TIME_AT), origin_at(&bytes));
         let mut reader = Reader::new(bytes, HEADER_BYTES);
-        let mut session = None;
-        if flags & FLAG_SESSION != 0 {
-            let (id, seq) = (reader.u64("the session")?, reader.u64("the session")?);
-            session = Some(SessionRef { id, seq });
-        }
+        let once = read_once(&mut reader, flags)?;
         let mut caller = None;
         if flags & FLAG_CALLER != 0 {
             let (auth_revision, user) = (reader.u64("the caller")?, reader.string("the caller")?);
@@ -174,7 +197,7 @@ impl LogEntry {
         Ok(LogEntry {
             time_ms,
             origin,
-            session,
+            once,
             caller,
             command,
         })
@@ -228,6 +251,9 @@ fn body_at(encoded: &[u8]) -> Result<usize, DecodeError> {
     if flags & FLAG_SESSION != 0 {
         at += SESSION_BYTES;
     }
+    if flags & FLAG_KEY != 0 {
+        at += KEY_BYTES;
+    }
     if flags & FLAG_CALLER != 0 {
         let length = encoded.get(at + 8..at + CALLER_BYTES);
         let length = length.ok_or_else(|| truncated("the caller"))?;
@@ -266,7 +292,7 @@ fn checked_flags(encoded: &[u8]) -> Result<u8, DecodeError> {
         return Err(truncated);
     }
     let flags = encoded[1];
-    if flags & !(FLAG_SESSION | FLAG_CALLER) != 0 {
+    if flags & !(FLAG_SESSION | FLAG_CALLER | FLAG_KEY) != 0 {
         return Err(DecodeError::Newer {
             what: "entry flags",
             value: flags.into(),

@@ -222,9 +222,10 @@ fn read_op(reader: &mut Reader, depth: usize) -> Result<ResponseOp, DecodeError>
 
 const KEY_TOO_LARGE: u8 = 2;
 const NAME_TOO_LARGE: u8 = 34;
+const READS_COMPACTED: u8 = 63;
 
 /// The numbers of the errors that carry nothing. Never reused.
-const ERRORS: [(u8, Error); 39] = [
+const ERRORS: [(u8, Error); 42] = [
     (1, Error::EmptyKey),
     (3, Error::KeyNotFound),
     (4, Error::ValueProvided),
@@ -264,6 +265,9 @@ const ERRORS: [(u8, Error); 39] = [
     (47, Error::AuthNotEnabled),
     (48, Error::PermissionDenied),
     (49, Error::InvalidToken),
+    (60, Error::IdempotencyKeyReused),
+    (61, Error::TooManyIdempotencyKeys),
+    (62, Error::IdempotencyKeysMissing),
 ];
 
 fn error(out: &mut impl Sink, error: &Error) {
@@ -273,6 +277,10 @@ fn error(out: &mut impl Sink, error: &Error) {
         out.u64(*bytes);
         out.u64(*max);
         return;
+    }
+    if let Error::ReadsCompacted { revision } = error {
+        out.u8(READS_COMPACTED);
+        return out.i64(*revision);
     }
     let (code, _) = ERRORS
         .iter()
@@ -290,6 +298,9 @@ fn read_error(reader: &mut Reader) -> Result<Error, DecodeError> {
         NAME_TOO_LARGE => Ok(Error::NameTooLarge {
             bytes: reader.u64("a length")?,
             max: reader.u64("a limit")?,
+        }),
+        READS_COMPACTED => Ok(Error::ReadsCompacted {
+            revision: reader.i64("a revision")?,
         }),
         0 => Err(reader.malformed("error 0")),
         code => match ERRORS.iter().find(|(known, _)| *known == code) {

@@ -34,6 +34,7 @@ const DELETE_JOIN_TOKEN: u8 = 23;
 const USE_JOIN_TOKEN: u8 = 24;
 const STANDBY_PART: u8 = 25;
 const WALL_CLOCK: u8 = 26;
+const EXPIRE_IDEMPOTENCY_KEYS: u8 = 31;
 
 /// What the command with this tag does, in a word or two for people.
 pub(super) fn kind(tag: u8) -> &'static str {
@@ -171,6 +172,7 @@ pub(super) fn command(out: &mut impl Sink, command: &Command) {
             out.u8(WALL_CLOCK);
             out.u64(*unix_ms);
         }
+        Command::ExpireIdempotencyKeys => out.u8(EXPIRE_IDEMPOTENCY_KEYS),
     }
 }
 
@@ -280,6 +282,7 @@ fn read_simple(reader: &mut Reader, tag: u8) -> Result<Command, DecodeError> {
         WALL_CLOCK => Command::WallClock {
             unix_ms: reader.u64("the wall clock")?,
         },
+        EXPIRE_IDEMPOTENCY_KEYS => Command::ExpireIdempotencyKeys,
         0 => return Err(reader.malformed("command 0")),
         tag => {
             return Err(DecodeError::Newer {

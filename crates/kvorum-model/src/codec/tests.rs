@@ -255,9 +255,17 @@ impl Rng {
                 boot: self.number() as u64,
                 seq: self.below(99),
             },
-            session: self.flip().then(|| SessionRef {
-                id: self.number() as u64,
-                seq: self.below(9),
+            once: self.flip().then(|| match self.flip() {
+                true => Once::Session(SessionRef {
+                    id: self.number() as u64,
+                    seq: self.below(9),
+                }),
+                false => Once::Key(IdempotencyKey {
+                    name: i128::from(self.number()).to_le_bytes(),
+                    request: self.number() as u64,
+                    keys_max: self.number() as u32,
+                    keeps_refusal: self.flip(),
+                }),
             }),
             caller: self.flip().then(|| Caller {
                 user: self.text(),
@@ -343,6 +351,10 @@ impl Rng {
                     Error::LeaseNotFound,
                     Error::SessionExpired,
                     Error::SessionMismatch,
+                    Error::IdempotencyKeyReused,
+                    Error::TooManyIdempotencyKeys,
+                    Error::IdempotencyKeysMissing,
+                    Error::ReadsCompacted { revision: 7 },
                     Error::TooManySessions,
                     Error::NoSpace,
                     Error::Skipped,
@@ -390,7 +402,7 @@ fn put(key: &str, value: &str) -> LogEntry {
             boot: 3,
             seq: 4,
         },
-        session: None,
+        once: None,
         caller: None,
         command: Command::Put(request),
     }
@@ -403,7 +415,7 @@ fn the_bytes_of_a_put_are_those_of_the_document() {
                   01 00 01000000 6b 02000000 7676";
     let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     assert_eq!(hex(&envelope.encode()), golden.replace(' ', ""));
-    envelope.session = Some(SessionRef { id: 5, seq: 6 });
+    envelope.once = Some(Once::Session(SessionRef { id: 5, seq: 6 }));
     let golden = "01 01 0000 0100000000000000 0200000000000000 0300000000000000 0400000000000000 \
                   0500000000000000 0600000000000000 01 00 01000000 6b 02000000 7676";
     assert_eq!(hex(&envelope.encode()), golden.replace(' ', ""));
@@ -444,9 +456,9 @@ fn what_is_encoded_decodes_and_has_one_encoding() {
         assert_eq!(LogEntry::decode(bytes.clone()).unwrap(), envelope);
         assert_eq!(LogEntry::peek_origin(&bytes).unwrap(), envelope.origin);
         assert_eq!(LogEntry::peek_time(&bytes).unwrap(), envelope.time_ms);
-        let (origin, session, caller) = (envelope.origin, envelope.session, envelope.caller.as_ref());
+        let (origin, once, caller) = (envelope.origin, envelope.once, envelope.caller.as_ref());
         let command = &envelope.command;
-        let unstamped = SizedCommand::new(command).encode_unstamped(origin, session, caller);
+        let unstamped = SizedCommand::new(command).encode_unstamped(origin, once, caller);
         assert_eq!(
             LogEntry::decode(unstamped).unwrap(),
             LogEntry {
@@ -537,7 +549,7 @@ fn what_a_newer_version_writes_is_named() {
     };
     let newer = |what, value| DecodeError::Newer { what, value };
     assert_eq!(with(0, 2), newer("entry format", 2));
-    assert_eq!(with(1, 4), newer("entry flags", 4));
+    assert_eq!(with(1, 8), newer("entry flags", 8));
     assert_eq!(with(2, 1), newer("reserved header field", 1));
     assert_eq!(with(36, 200), newer("command", 200));
     assert_eq!(with(37, 0x80), newer("put flags", 0x80));

@@ -10,7 +10,7 @@ use crate::exchange::{Account, Accounts};
 use crate::layout::corrupt;
 use crate::records::{Fields, put_bytes, put_count};
 use crate::site::codec::Coded;
-use crate::site::{Changes, Order, Position, Site, SiteInfo};
+use crate::site::{Changes, Handover, Order, Position, Site, SiteInfo};
 use crate::state::Settings;
 
 const CHANGES: u8 = 1;
@@ -29,6 +29,7 @@ const COPY: u8 = 13;
 const COMPLETE: u8 = 14;
 const STAGE: u8 = 15;
 const INSTALL: u8 = 16;
+const HANDOVER: u8 = 21;
 /// In the order of their numbers.
 const PHASES: [Phase; 4] = [
     Phase::Following,
@@ -200,6 +201,10 @@ impl SiteStep {
                 out.put_i64_le(completion.compacted);
                 completion.settings.put(out);
             }
+            SiteStep::Handover(handover) => {
+                out.push(HANDOVER);
+                handover.put(out);
+            }
             SiteStep::Stage(number, piece) => {
                 out.push(STAGE);
                 out.put_u64_le(*number);
@@ -231,6 +236,7 @@ impl SiteStep {
                 compacted: fields.i64()?,
                 settings: Settings::read(fields)?,
             }),
+            HANDOVER => SiteStep::Handover(Handover::read(fields)?),
             STAGE => SiteStep::Stage(fields.u64()?, fields.bytes()?),
             INSTALL => SiteStep::Install(Provenance {
                 card: SiteInfo::read(fields)?,

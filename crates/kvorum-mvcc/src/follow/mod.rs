@@ -20,7 +20,7 @@ pub(crate) use self::codec::Part;
 use crate::exchange::Accounts;
 use crate::layout::META;
 use crate::records::{Write, id_key, prefixed};
-use crate::site::{Changes, Order, Position, Site, SiteInfo};
+use crate::site::{Changes, Handover, Order, Position, Site, SiteInfo};
 use crate::state::Settings;
 
 pub(crate) const FOLLOWING_KEY: Bytes = Bytes::from_static(&[META, b'f']);
@@ -184,6 +184,8 @@ pub enum SiteStep {
     Stage(u64, Bytes),
     /// Replaces keys, history, leases and users by those of the staged snapshot.
     Install(Provenance),
+    /// Idempotency keys of the source. It counts from feature level 11 on.
+    Handover(Handover),
 }
 
 /// Where a snapshot is from.

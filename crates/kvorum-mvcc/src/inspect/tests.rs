@@ -55,7 +55,7 @@ impl World {
         let envelope = LogEntry {
             time_ms: 0,
             origin: Origin::default(),
-            session: None,
+            once: None,
             caller: None,
             command,
         };

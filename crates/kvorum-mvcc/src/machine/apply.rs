@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_model::{
-    Alarm, AuthCommand, Caller, Command, Error, LogEntry, Origin, Reply, RequestOp, Revision, SkipEntry,
+    Alarm, AuthCommand, Caller, Command, Error, LogEntry, Once, Origin, Reply, RequestOp, Revision, SkipEntry,
 };
 use kvorum_store::{Batch, Store, StoreError, View};
 use xxhash_rust::xxh3::xxh3_64;
@@ -17,10 +17,11 @@ use super::unread::{Reads, Unread};
 use super::{Applied, ApplyEntry, ApplyOutcome, Fatal, Payload, StateMachine};
 use crate::auth::AuthChange;
 use crate::features::{
-    AUTHORS, JOIN_TOKENS_APPLIED, READS_NOT_REPLICATED, REVISIONS_IN_PARTS, SESSIONS_BY_PROCESS,
-    SESSIONS_MAKE_ROOM, TERMS_KNOWN, TERMS_MARKED, asked_level,
+    AUTHORS, IDEMPOTENCY_KEYS, JOIN_TOKENS_APPLIED, READS_NOT_REPLICATED, REVISIONS_IN_PARTS,
+    SESSIONS_BY_PROCESS, SESSIONS_MAKE_ROOM, TERMS_KNOWN, TERMS_MARKED, asked_level,
 };
 use crate::follow::Part;
+use crate::idempotency::owner_of;
 use crate::join_tokens::JoinTokens;
 use crate::keys::FETCHED_MAX;
 use crate::outcome::outline;
@@ -175,7 +176,9 @@ impl<S: Store> StateMachine<S> {
         let is_answered = decoded
             .as_ref()
             .is_some_and(|decoded| core.room.is_answered(decoded.origin));
-        let has_session = decoded.as_ref().is_some_and(|decoded| decoded.session.is_some());
+        let has_session = decoded
+            .as_ref()
+            .is_some_and(|decoded| matches!(decoded.once, Some(Once::Session(_))));
         core.begin_answer(is_answered, has_session);
         core.digest.next_write = core.writes.len();
         (core.state.index, core.state.term) = (index, term);
@@ -226,8 +229,8 @@ impl<S: Store> StateMachine<S> {
             result: ran.result,
         };
         if !core.settle_answer(&mut applied, is_answered) {
-            let command = LogEntry::decode(bytes.clone()).map_err(decode)?.command;
-            let before = core.revision_to_read(&command, &mut applied, ran.is_outline);
+            let LogEntry { command, once, .. } = LogEntry::decode(bytes.clone()).map_err(decode)?;
+            let before = core.revision_to_read(&command, once, &mut applied, ran.is_outline);
             let at = replies.len();
             to_read.extend(before.map(|before| ToRead { at, command, before }));
         }
@@ -325,7 +328,7 @@ fn reads_above(command: &Command, view_revision: Revision) -> bool {
     }
 }
 
-/// The user whose sessions a caller uses.
+/// The user whose sessions and idempotency keys a caller uses.
 fn owner(caller: Option<&Caller>) -> &str {
     caller.map_or("", |caller| &caller.user)
 }
@@ -343,7 +346,7 @@ impl From<StoreError> for CommandError {
 }
 
 impl<V: View> Core<V> {
-    /// Runs an entry, which was decoded from `encoded`, unless its session knows the outcome.
+    /// Runs an entry, which was decoded from `encoded`, unless its session or its idempotency key knows the outcome.
     fn run_once(
         &mut self,
         output: &Output<'_, impl Store<View = V>>,
@@ -353,29 +356,42 @@ impl<V: View> Core<V> {
         self.note_time(entry.time_ms);
         let time_ms = self.state.time_ms;
         let caller = entry.caller.as_ref();
-        let Some(session) = entry.session else {
+        let Some(once) = &entry.once else {
             let result = self.run(output, entry.command, caller, entry.origin.boot)?;
             return Ok(self.ran(result));
         };
-        let request = xxh3_64(LogEntry::peek_command(encoded).map_err(CommandError::Decode)?);
-        let admission = self
-            .sessions
-            .admit(session, owner(caller), request, time_ms, &mut self.writes);
-        match admission.map_err(CommandError::Decode)? {
-            Admission::Refused(error) => Ok(self.ran(Err(error))),
-            Admission::Again(ran) => Ok(ran),
+        let request = match once {
+            Once::Session(_) => xxh3_64(LogEntry::peek_command(encoded).map_err(CommandError::Decode)?),
+            Once::Key(key) => key.request,
+        };
+        let admission = match once {
+            Once::Session(session) => self
+                .sessions
+                .admit(*session, owner(caller), request, time_ms, &mut self.writes)
+                .map_err(CommandError::Decode)?,
+            Once::Key(key) => self.admit_keyed(owner_of(owner(caller)), key, caller, &entry.command)?,
+        };
+        let ran = match admission {
+            Admission::Refused(error) => return Ok(self.ran(Err(error))),
+            Admission::Again(ran) => return Ok(ran),
             Admission::Run => {
                 let result = self.run(output, entry.command, caller, entry.origin.boot)?;
-                let ran = self.ran(result);
+                self.ran(result)
+            }
+        };
+
+        match once {
+            Once::Session(session) => {
                 if self.cluster.has(SESSIONS_MAKE_ROOM) {
                     self.sessions.free_bytes(session.id, time_ms, &mut self.writes);
                 }
                 let outcome = self.answer.kept(&ran.result, self.sessions.is_scarce());
                 self.sessions
-                    .keep(session, request, time_ms, &ran, outcome, &mut self.writes);
-                Ok(ran)
+                    .keep(*session, request, time_ms, &ran, outcome, &mut self.writes);
             }
+            Once::Key(key) => self.keep_keyed(owner_of(owner(caller)), key, &ran),
         }
+        Ok(ran)
     }
 
     fn note_time(&mut self, time_ms: u64) {
@@ -410,10 +426,11 @@ impl<V: View> Core<V> {
     }
 
     /// The revision before a write whose answer is to be read from history; `None` if there is nothing to read. If a retry
-    /// needs history that is compacted, it gets what its session has kept, or an error if that may lack records.
+    /// needs history that is compacted, it gets what was kept, or an error if that may lack records.
     fn revision_to_read(
         &self,
         command: &Command,
+        once: Option<Once>,
         applied: &mut Applied,
         is_outline: bool,
     ) -> Option<Revision> {
@@ -429,7 +446,12 @@ impl<V: View> Core<V> {
             "a write reads no compacted revision"
         );
         if is_outline || reads.may_lack {
-            applied.result = Err(Error::SessionExpired);
+            applied.result = Err(match once {
+                Some(Once::Key(_)) => Error::ReadsCompacted {
+                    revision: applied.revision,
+                },
+                _ => Error::SessionExpired,
+            });
         }
         None
     }
@@ -479,6 +501,7 @@ impl<V: View> Core<V> {
                 self.sessions.expire(&ids, self.state.time_ms, &mut self.writes);
                 Ok(Reply::Done)
             }
+            Command::ExpireIdempotencyKeys => Ok(self.expire_idempotency_keys()),
             Command::LeaseGrant { id, ttl_s } => self.grant_lease(id, ttl_s).map_err(ReadError::from),
             Command::LeaseRevoke { id, expiry } => self.revoke_lease(output, id, expiry),
             Command::LeaseCheckpoint { term, leases } => {
@@ -605,6 +628,9 @@ impl<V: View> Core<V> {
         administer(&mut cluster, command, self.state.revision, &mut self.writes);
         if cluster != *before {
             self.cluster = Arc::new(cluster);
+        }
+        if self.cluster.has(IDEMPOTENCY_KEYS) && !before.has(IDEMPOTENCY_KEYS) {
+            self.begin_idempotency_keys();
         }
     }
 }

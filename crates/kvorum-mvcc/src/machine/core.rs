@@ -21,6 +21,7 @@ use crate::cache::{Head, HeadCache, KeyFilter, detached, hash_of};
 use crate::events::RevisionEvents;
 use crate::features::COMPACTION_FORGETS_DELETIONS;
 use crate::follow::{Following, Parts, Provenance};
+use crate::idempotency::IdempotencyKeys;
 use crate::inspect::replaced::Sampler;
 use crate::keys::{Gathering, Metadata, Waiting};
 use crate::layout::{read_record, split_data_key};
@@ -61,6 +62,7 @@ pub(super) struct Core<V> {
     pub terms: Terms,
     pub term_marks: TermMarks,
     pub sessions: Sessions,
+    pub idempotency_keys: IdempotencyKeys,
     pub leases: Leases,
     pub following: Option<Arc<Following>>,
     pub parts: Parts,
@@ -112,6 +114,7 @@ impl<V: View> Core<V> {
             terms: Terms::default(),
             term_marks: TermMarks::default(),
             sessions: Sessions::default(),
+            idempotency_keys: IdempotencyKeys::default(),
             leases: Leases::default(),
             following: None,
             parts: Parts::default(),

@@ -15,7 +15,7 @@ use super::{Fatal, StateMachine};
 use crate::auth::AuthChange;
 use crate::events::RevisionEvents;
 use crate::follow::{FOLLOWING_KEY, Following, PIECE};
-use crate::layout::{META, SESSION};
+use crate::layout::{IDEMPOTENCY, META, SESSION};
 use crate::records::{Write, id_key};
 use crate::site::chain::{CHAIN, CHECKPOINT};
 use crate::site::{Position, Site};
@@ -66,7 +66,8 @@ impl From<SnapshotError> for Failure {
 fn is_shared(key: &[u8]) -> bool {
     match key {
         [META, kind, ..] => matches!(*kind, CHAIN | CHECKPOINT | MARK) || *key == *REMOVAL_KEY,
-        _ => key.first() != Some(&SESSION),
+        // The source hands its idempotency keys over at a switchover. Those of this site go with the data that they describe.
+        _ => !matches!(key.first(), Some(&(SESSION | IDEMPOTENCY))),
     }
 }
 

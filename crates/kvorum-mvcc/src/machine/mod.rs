@@ -17,6 +17,7 @@ mod follow;
 mod founding;
 mod gaps;
 mod install;
+mod keyed;
 mod output;
 mod parts;
 mod pending;
@@ -46,6 +47,7 @@ use crate::cache::HeadCache;
 pub use crate::events::RevisionEvents;
 use crate::features::{FEATURE_LEVEL, FIRST_LEVEL};
 use crate::follow::{Following, Parts};
+use crate::idempotency::IdempotencyKeys;
 use crate::inspect::replaced::Sampler;
 use crate::keys::LiveKeys;
 use crate::leases::{LeaseChange, LeaseRecord, Leases};
@@ -140,12 +142,11 @@ pub struct Applied {
     /// Who waits for it.
     pub origin: Origin,
     /// The entry that took effect: the one that it answers, or, for the retry of a session's request, that of its
-    /// first run.
+    /// first run. It is 0 for a retry under an idempotency key.
     pub index: u64,
     /// The term of the entry that it answers.
     pub term: u64,
-    /// The revision for the answer's header: after this entry, or, for the retry of a session's request, after its
-    /// first run.
+    /// The revision for the answer's header: after this entry, or, for a retry, after its first run.
     pub revision: Revision,
     /// The outcome; the same on every replica.
     pub result: Result<Reply, Error>,
@@ -364,6 +365,7 @@ impl<S: Store> StateMachine<S> {
         let core = Core {
             view_revision: state.revision,
             chain: Chain::load(&view)?,
+            idempotency_keys: IdempotencyKeys::load(&view)?,
             view,
             state,
             configuration,
@@ -477,6 +479,16 @@ impl<S: Store> StateMachine<S> {
     /// How many sessions there are.
     pub fn sessions(&self) -> usize {
         self.core.sessions.len()
+    }
+
+    /// How many idempotency keys there are.
+    pub fn idempotency_keys(&self) -> usize {
+        self.core.idempotency_keys.len()
+    }
+
+    /// Whether [`kvorum_model::Command::ExpireIdempotencyKeys`] would remove a key at `time_ms`.
+    pub fn has_expired_idempotency_keys(&self, time_ms: u64) -> bool {
+        self.core.idempotency_keys.first_expired(time_ms).is_some()
     }
 
     /// All leases that this cluster must expire, by ID. A standby has none.

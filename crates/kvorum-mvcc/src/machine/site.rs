@@ -12,7 +12,7 @@ use super::follow::IGNORED;
 use super::output::Output;
 use crate::auth::AuthState;
 use crate::events::RevisionEvents;
-use crate::features::AUTHORS;
+use crate::features::{AUTHORS, IDEMPOTENCY_KEYS};
 use crate::follow::{Completion, Contact, Following, PIECE, Phase, Proof, SiteStep};
 use crate::records::id_key;
 use crate::site::chain::Chain;
@@ -145,6 +145,8 @@ impl<V: View> Core<V> {
             events: Default::default(),
         });
         self.drop_staged(site);
+        // A failover promises nothing about retries, and must not wait for the keys of a cancelled switchover.
+        self.idempotency_keys.forget_missing(&mut self.writes);
         if is_detached {
             *site = Site::default();
         }
@@ -178,6 +180,8 @@ impl<V: View> Core<V> {
             }
             (SiteStep::Install(provenance), _) => self.install_due = Some(Box::new(provenance)),
             (_, None) => return Ok(false),
+            (SiteStep::Handover(_), _) if !self.cluster.has(IDEMPOTENCY_KEYS) => return Ok(false),
+            (SiteStep::Handover(handover), _) => self.take_handover(&handover),
             (SiteStep::Adopt(card), Some(_)) => match site.lineage.kinship(&card.lineage) {
                 Kinship::Later { branch } if self.state.revision > branch => {
                     site.role = Role::Fenced { branch };

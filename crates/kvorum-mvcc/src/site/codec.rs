@@ -5,8 +5,8 @@ use kvorum_store::StoreError;
 
 use super::authors::Author;
 use super::{
-    Call, Changes, Lineage, Order, Other, Page, Position, Progress, Reign, Relation, Rest, Role, Seal, Site,
-    SiteInfo, Wish,
+    Call, Changes, Handover, Lineage, Order, Other, Page, Place, Position, Progress, Reign, Relation, Rest,
+    Role, Seal, Site, SiteInfo, Wish,
 };
 use crate::follow::codec::{
     put_accounts, put_event, put_lease, put_list, read_accounts, read_event, read_lease,
@@ -335,6 +335,8 @@ impl Coded for Wish {
         out.put_u64_le(self.auth_revision);
         out.push(u8::from(self.is_auth_enabled));
         put_option(out, self.leases.as_ref(), |out, hash| out.put_u64_le(*hash));
+        // Without it, the bytes are those of feature level 7.
+        self.handover_from.iter().for_each(|place| place.put(out));
     }
 
     fn read(fields: &mut Fields<'_>) -> Result<Wish, StoreError> {
@@ -344,6 +346,7 @@ impl Coded for Wish {
             auth_revision: fields.u64()?,
             is_auth_enabled: fields.u8()? != 0,
             leases: read_option(fields, Fields::u64)?,
+            handover_from: (!fields.0.is_empty()).then(|| Place::read(fields)).transpose()?,
         })
     }
 }
@@ -433,6 +436,7 @@ impl Coded for Page {
             Progress::None => out.push(0),
             Progress::Gap => out.push(1),
             Progress::Changes(changes) => put_tagged(out, 2, changes),
+            Progress::Handover(handover) => put_tagged(out, 3, handover),
         }
         put_option(out, self.accounts.as_ref(), put_accounts);
         put_option(out, self.rest.as_ref(), |out, rest| rest.put(out));
@@ -448,6 +452,7 @@ impl Coded for Page {
                 0 => Progress::None,
                 1 => Progress::Gap,
                 2 => Progress::Changes(Changes::read(fields)?),
+                3 => Progress::Handover(Handover::read(fields)?),
                 _ => return Err(corrupt("the kind of a page")),
             },
             accounts: read_option(fields, read_accounts)?,

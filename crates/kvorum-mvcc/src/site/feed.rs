@@ -9,7 +9,7 @@ use kvorum_store::Store;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::chain::{Chain, Checkpoint, checkpoints};
-use super::{Position, Role, SiteId, SiteInfo};
+use super::{Handover, Place, Position, Role, SiteId, SiteInfo};
 use crate::author::Author;
 use crate::exchange::Accounts;
 use crate::features::AUTHORS;
@@ -35,6 +35,8 @@ pub struct Wish {
     pub is_auth_enabled: bool,
     /// A hash of its leases, if it wants the [`Rest`]. That costs both sides a look at each lease.
     pub leases: Option<u64>,
+    /// Set if it wants nothing but a [`Handover`] from this place on. Only a source at the level of idempotency keys can read that.
+    pub handover_from: Option<Place>,
 }
 
 /// The answer to a [`Wish`].
@@ -57,6 +59,8 @@ pub enum Progress {
     Changes(Changes),
     /// Only with a snapshot.
     Gap,
+    /// With the idempotency keys that it has asked for.
+    Handover(Handover),
     /// Not at all: it may have writes that the source has lost, or the source is none.
     None,
 }
@@ -172,6 +176,7 @@ impl<S: Store> Feed for ReadView<S> {
                 .then(|| self.ttls())
                 .transpose()?
                 .map(|ttls| hash_of(&ttls)),
+            handover_from: None,
         })
     }
 
@@ -192,6 +197,11 @@ impl<S: Store> Feed for ReadView<S> {
         let Some(chain) = chain.filter(|_| page.card.role.is_source() && !has_lost) else {
             return Ok(page);
         };
+        if let Some(from) = wish.handover_from {
+            let time_ms = self.shared().0.state.time_ms;
+            page.progress = Progress::Handover(Handover::read_from(view, from, time_ms)?);
+            return Ok(page);
+        }
         let newest = Checkpoint {
             revision: self.revision(),
             hash: chain.hash,

@@ -77,6 +77,11 @@ impl Lineage {
         self.reigns.iter().any(|reign| reign.id == id)
     }
 
+    /// Whether one site has ever taken over from another.
+    pub fn has_switched(&self) -> bool {
+        self.reigns.len() > 1
+    }
+
     /// Whether it is known to begin with this site. Only the first primary of a store takes over no revision.
     pub(super) fn begins_with(&self, site: SiteId) -> bool {
         let first = self.reigns.first();

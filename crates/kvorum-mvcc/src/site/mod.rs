@@ -8,6 +8,7 @@ pub(crate) mod backlog;
 pub(crate) mod chain;
 pub(crate) mod codec;
 mod feed;
+mod handover;
 pub(crate) mod levels;
 mod lineage;
 mod position;
@@ -15,9 +16,11 @@ mod position;
 use kvorum_model::Revision;
 
 pub use self::feed::{Changes, Feed, Page, Progress, Rest, Wish};
+pub use self::handover::Handover;
 pub use self::lineage::{Kinship, Lineage, Reign};
 pub use self::position::Position;
 use crate::features::SITES_HAVE_OWN_IDS;
+pub use crate::idempotency::Place;
 use crate::state::ClusterState;
 
 /// The low bits of a cluster's UUID.

@@ -4,7 +4,7 @@
 use super::Reason;
 
 /// A refusal may have the words of two reasons. The first one counts.
-const WORDS: [(Reason, &str); 8] = [
+const WORDS: [(Reason, &str); 11] = [
     (Reason::SessionExpired, "session expired"),
     (Reason::TooFewMembers, "too few members answer"),
     (Reason::TokenNeeded, "kvorum: authentication is on"),
@@ -13,6 +13,9 @@ const WORDS: [(Reason, &str); 8] = [
     (Reason::WritesElsewhere, " go to site "),
     (Reason::PeerPort, "this is a member's peer port"),
     (Reason::TlsNeeded, "this port speaks TLS"),
+    (Reason::KeyReused, "idempotency key was used"),
+    (Reason::NoNewKeys, "no new idempotency key"),
+    (Reason::ReadsCompacted, "what it has read is compacted"),
 ];
 
 impl Reason {

@@ -298,7 +298,7 @@ fn a_leader_whose_log_is_blocked_by_a_full_disk_refuses_all_writes() {
         let command = LogEntry {
             time_ms: 0,
             origin: Origin::default(),
-            session: None,
+            once: None,
             caller: None,
             command: Command::LeaseRevoke { id: 7, expiry: None },
         };

@@ -95,7 +95,7 @@ impl Leader {
         let envelope = LogEntry {
             time_ms: 0,
             origin: Origin::default(),
-            session: None,
+            once: None,
             caller: None,
             command,
         };
@@ -132,7 +132,7 @@ impl Leader {
         let envelope = LogEntry {
             time_ms: 0,
             origin: Origin::default(),
-            session: None,
+            once: None,
             caller: None,
             command: Command::PublishMember(record),
         };

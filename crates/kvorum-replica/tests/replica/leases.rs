@@ -112,7 +112,7 @@ fn renewal_that_waits_for_a_slow_applier_keeps_the_lease() {
     let envelope = LogEntry {
         time_ms: 0,
         origin: Default::default(),
-        session: None,
+        once: None,
         caller: None,
         command: Command::Compact(1),
     };

@@ -102,7 +102,7 @@ impl Cluster {
                 seq,
                 ..Origin::default()
             },
-            session: None,
+            once: None,
             caller: None,
             command: Command::Put(PutRequest {
                 key: vec![1; 50].into(),

@@ -116,7 +116,7 @@ impl Cluster {
         let envelope = LogEntry {
             time_ms: 0,
             origin: Origin::default(),
-            session: None,
+            once: None,
             caller: None,
             command,
         };

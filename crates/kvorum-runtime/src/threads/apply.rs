@@ -386,6 +386,7 @@ impl Applier {
         let metrics = StoreMetrics {
             disk_bytes: store.bytes_in_use + store.garbage_bytes,
             sessions: machine.sessions() as u64,
+            idempotency_keys: machine.idempotency_keys() as u64,
         };
         let fill = self.fill.measure(machine, store);
         let quota_bytes = self.fill.limits().quota_bytes;

@@ -573,7 +573,7 @@ fn by_root(command: AuthCommand) -> LogEntry {
             boot: 1,
             seq: 1,
         },
-        session: None,
+        once: None,
         caller: Some(Caller {
             user: "root".to_owned(),
             auth_revision: 1,

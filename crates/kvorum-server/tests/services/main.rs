@@ -35,6 +35,7 @@ mod rest;
 mod tls_port;
 mod urgent;
 mod v1;
+mod v1_idempotency;
 mod v1_reads;
 mod v1_watch;
 mod write_bytes;

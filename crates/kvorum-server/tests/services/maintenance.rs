@@ -180,7 +180,7 @@ fn with_quota(alarm_stays: bool) -> Server {
     })
 }
 
-fn grow(server: &Server, disk_bytes: u64) {
+pub fn grow(server: &Server, disk_bytes: u64) {
     server.port.publish_store_metrics(StoreMetrics {
         disk_bytes,
         ..server.handle.store_metrics()

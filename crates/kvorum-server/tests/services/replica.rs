@@ -275,6 +275,7 @@ impl Server {
         let figures = StoreMetrics {
             disk_bytes: 12_345,
             sessions: 1,
+            idempotency_keys: 0,
         };
         let reader = machine.reader();
         let (handle, port) = replica_handle(

@@ -3,14 +3,16 @@
 //! This module does no IO and reads no clock, so that the simulation can run it in any interleaving. [`crate::promotion`] has the
 //! rules of the switch. Its fence is a [`Seal`] here.
 
+use std::cell::{Cell, RefCell};
+
 use kvorum_api::member::site::site_name;
 use kvorum_client::Bytes;
 use kvorum_model::Revision;
-use kvorum_mvcc::ReadError;
 use kvorum_mvcc::follow::{Completion, Provenance, SiteStep, Step};
 use kvorum_mvcc::site::{
-    Call, Feed, Kinship, Page, Progress, Reign, Role, Seal, Site, SiteId, SiteInfo, Wish,
+    Call, Feed, Handover, Kinship, Page, Place, Progress, Reign, Role, Seal, Site, SiteId, SiteInfo, Wish,
 };
+use kvorum_mvcc::{IDEMPOTENCY_KEYS, ReadError};
 
 use crate::Failure;
 use crate::promotion::{self, Source, Standby};
@@ -93,10 +95,23 @@ pub(crate) fn not_the_writer(card: &SiteInfo) -> String {
 
 pub(crate) struct Copier<'a, O, R> {
     pub own: &'a O,
-    pub remote: &'a R,
+    remote: &'a R,
+    /// The last card of the source.
+    source: RefCell<SiteInfo>,
+    /// The reign of the source whose idempotency keys were copied, and where its next ones are.
+    next_keys: Cell<(u64, Place)>,
 }
 
-impl<O: Own, R: Remote> Copier<'_, O, R> {
+impl<'a, O: Own, R: Remote> Copier<'a, O, R> {
+    pub fn new(own: &'a O, remote: &'a R) -> Self {
+        Copier {
+            own,
+            remote,
+            source: RefCell::default(),
+            next_keys: Cell::default(),
+        }
+    }
+
     fn site(&self) -> Site {
         self.own.state().site.clone().expect("a site stays one")
     }
@@ -106,7 +121,9 @@ impl<O: Own, R: Remote> Copier<'_, O, R> {
     }
 
     fn check(&self, card: &SiteInfo) -> Result<(), Failure> {
-        check_source(&self.site(), self.own.id(), card)
+        check_source(&self.site(), self.own.id(), card)?;
+        self.source.borrow_mut().clone_from(card);
+        Ok(())
     }
 
     async fn apply(&self, step: SiteStep) -> Result<(), Failure> {
@@ -141,6 +158,7 @@ impl<O: Own, R: Remote> Copier<'_, O, R> {
         let changes = match page.progress {
             Progress::Changes(changes) => changes,
             Progress::Gap => return Ok(Copied::Nothing),
+            Progress::Handover(_) => return Err(unasked()),
             Progress::None => {
                 return Err(Failure::Lost(format!(
                     "the primary may have lost writes up to revision {}, as after --force-new-cluster or a start on an old disk",
@@ -222,6 +240,62 @@ impl<O: Own, R: Remote> Copier<'_, O, R> {
         self.own.apply(Step::Leases { granted, ended }).await
     }
 
+    /// Copies the idempotency keys that the source has added since the last call. Call it once before [`Copier::switch`], so that
+    /// few are left to copy while writes are stopped.
+    pub async fn copy_idempotency_keys(&self) -> Result<(), Failure> {
+        let source = self.source.borrow().clone();
+        if self.level() < IDEMPOTENCY_KEYS {
+            return Ok(());
+        }
+        if source.feature_level < IDEMPOTENCY_KEYS {
+            // Such a source has no keys itself, and got none from the primary before it.
+            return match source.lineage.has_switched() {
+                true => self.apply(SiteStep::Handover(Handover::of_missing_keys())).await,
+                false => Ok(()),
+            };
+        }
+        loop {
+            let (reign, next) = self.next_keys.get();
+            let wish = Wish {
+                handover_from: Some(next),
+                ..self.own.feed().wish(false).map_err(unreadable)?
+            };
+            let page = self.remote.page(wish, self.level()).await?;
+            self.check(&page.card)?;
+            let Progress::Handover(handover) = page.progress else {
+                return Err(unasked());
+            };
+            let present = page.card.lineage.head();
+            if reign != present && next != Place::default() {
+                // A new reign may begin with keys at any place.
+                self.next_keys.take();
+                continue;
+            }
+            let (next, is_last) = (handover.next, handover.is_last);
+            if !handover.is_empty() {
+                self.apply(SiteStep::Handover(handover)).await?;
+            }
+            self.next_keys.set((present, next));
+            if is_last {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn copy_all(&self) -> Result<(), Failure> {
+        loop {
+            match self.copy(true).await? {
+                Copied::All => return Ok(()),
+                Copied::Partly | Copied::Changes => {}
+                Copied::Nothing => {
+                    return Err(Failure::Trouble(
+                        "the standby needs a new snapshot first".to_owned(),
+                    ));
+                }
+            }
+        }
+    }
+
     /// Replaces the standby's data by a snapshot.
     pub async fn copy_snapshot(&self) -> Result<(), Failure> {
         let card = self.remote.call(Call::Describe).await?;
@@ -254,7 +328,7 @@ impl<O: Own, R: Remote> Copier<'_, O, R> {
     pub async fn switch(&self) -> Result<(), Failure> {
         // What takes long is done while the source still takes writes.
         self.rehearse().await?;
-        self.equalize().await?;
+        self.copy_all().await?;
         promotion::promote(self.own, self).await
     }
 }
@@ -292,18 +366,14 @@ impl<O: Own, R: Remote> Source for Copier<'_, O, R> {
     }
 
     async fn equalize(&self) -> Result<Revision, Failure> {
-        loop {
-            match self.copy(true).await? {
-                Copied::All => return Ok(self.own.state().proof.revision),
-                Copied::Partly | Copied::Changes => {}
-                Copied::Nothing => {
-                    return Err(Failure::Trouble(
-                        "the standby needs a new snapshot first".to_owned(),
-                    ));
-                }
-            }
-        }
+        self.copy_all().await?;
+        self.copy_idempotency_keys().await?;
+        Ok(self.own.state().proof.revision)
     }
+}
+
+fn unasked() -> Failure {
+    Failure::Trouble("the primary has not sent the page that was asked for; try again".to_owned())
 }
 
 fn unreadable(error: ReadError) -> Failure {

@@ -32,6 +32,8 @@ enum Bug {
     YieldsToAll,
     /// A forced site names a branch that it has not reached.
     LateBranch,
+    /// The standby drops the idempotency keys that it is handed.
+    KeysDropped,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,7 +92,7 @@ fn planned_switches_lose_nothing_and_leave_one_writer() {
     let tally = tally(Switches::Planned);
     // Fresh seeds complete about 17 switches, and must pass, too.
     assert!(
-        tally.planned > 3 && tally.unsealed > 5 && tally.snapshots > 50,
+        tally.planned > 3 && tally.unsealed > 5 && tally.snapshots > 50 && tally.replayed > 0,
         "{tally:?}"
     );
 }
@@ -115,6 +117,7 @@ fn planted_bugs_are_found() {
         (Bug::StalePage, Switches::AlsoForced, "a forced switch has lost"),
         (Bug::YieldsToAll, Switches::AlsoForced, "never copied"),
         (Bug::LateBranch, Switches::AlsoForced, "below its branch"),
+        (Bug::KeysDropped, Switches::Planned, "a retry has run again"),
     ] {
         let is_found = |seed| simulate(seed, switches, bug).is_err_and(|why| why.contains(symptom));
         assert!((0..3000).any(is_found), "{bug:?}: {symptom}");

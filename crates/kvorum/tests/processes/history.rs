@@ -6,6 +6,7 @@
 
 mod book;
 mod inspection;
+mod keyed;
 mod keys;
 mod locks;
 mod methods;
@@ -128,6 +129,7 @@ impl Workers {
             self.repeat(member, Worker::use_register);
             self.repeat(member, Worker::use_streams);
             self.repeat(member, Worker::use_v1);
+            self.repeat(member, Worker::write_with_key);
             self.repeat(member, async |worker| worker.contend("q/lock").await);
             self.repeat(member, async |worker| worker.contend("q/election").await);
         }

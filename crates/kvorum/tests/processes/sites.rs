@@ -34,7 +34,7 @@ async fn succeeds(member: &Member, words: &str) -> Ran {
     .await
 }
 
-async fn writer(dir: &Path, settings: &[&str]) -> Member {
+pub async fn writer(dir: &Path, settings: &[&str]) -> Member {
     let mut member = Member::new("a", dir, &[settings, &[FAST_PACE]].concat());
     member.start();
     member.wait_for_status().await;
@@ -50,7 +50,7 @@ pub fn new_standby(name: &str, dir: &Path, source: &Member, settings: &[&str]) -
     member
 }
 
-async fn standby(name: &str, dir: &Path, source: &Member) -> Member {
+pub async fn standby(name: &str, dir: &Path, source: &Member) -> Member {
     let mut member = new_standby(name, dir, source, &[FAST_PACE]);
     member.start();
     caught_up(&member, source).await;

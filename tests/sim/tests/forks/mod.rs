@@ -70,7 +70,7 @@ impl Branch {
         let envelope = LogEntry {
             time_ms: 0,
             origin,
-            session: None,
+            once: None,
             caller: None,
             command,
         };

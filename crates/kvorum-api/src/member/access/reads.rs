@@ -423,7 +423,7 @@ mod tests {
             let envelope = LogEntry {
                 time_ms: 1,
                 origin: Origin::default(),
-                session: None,
+                once: None,
                 caller: None,
                 command,
             };

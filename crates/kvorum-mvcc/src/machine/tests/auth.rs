@@ -21,7 +21,7 @@ fn in_session(
     let envelope = LogEntry {
         time_ms: index,
         origin: Origin::default(),
-        session,
+        once: session.map(Once::Session),
         caller: caller.map(|(user, auth_revision)| Caller {
             user: user.to_owned(),
             auth_revision,

@@ -12,6 +12,7 @@ mod expiry;
 mod follow;
 mod full_disk;
 mod gaps;
+mod idempotency;
 mod join_tokens;
 mod limited;
 pub(crate) mod model;
@@ -25,7 +26,7 @@ mod store_reads;
 mod upgrade;
 
 use bytes::Bytes;
-use kvorum_model::{Command, LogEntry, Origin, PutRequest, SessionRef};
+use kvorum_model::{Command, LogEntry, Once, Origin, PutRequest, SessionRef};
 use kvorum_store::MemStore;
 
 use super::{Applied, ApplyEntry, Options, Payload, StateMachine};
@@ -44,7 +45,7 @@ fn timed(index: u64, time_ms: u64, session: Option<SessionRef>, command: Command
     let envelope = LogEntry {
         time_ms,
         origin,
-        session,
+        once: session.map(Once::Session),
         caller: None,
         command,
     };

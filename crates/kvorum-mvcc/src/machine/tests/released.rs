@@ -11,8 +11,8 @@
 #![allow(clippy::disallowed_methods, reason = "one test writes a file")]
 
 use kvorum_model::{
-    Access, Alarm, AuthCommand, Caller, KeyRange, LeaseRemainder, MemberRecord, Permission, Secret, Setting,
-    limits,
+    Access, Alarm, AuthCommand, Caller, KeyRange, LeaseRemainder, MemberRecord, Once, Permission, Secret,
+    Setting, limits,
 };
 use kvorum_store::Store;
 
@@ -117,7 +117,7 @@ fn writes_a_log() {
         let envelope = LogEntry {
             time_ms,
             origin: Origin::default(),
-            session,
+            once: session.map(Once::Session),
             caller,
             command,
         };

@@ -415,7 +415,7 @@ fn an_unknown_command_stops_the_node_unless_it_is_skipped_on_all() {
             boot: 2,
             seq: 3,
         },
-        session: None,
+        once: None,
         caller: None,
         command: Command::Register,
     }
@@ -607,7 +607,7 @@ fn the_cluster_is_named_once_and_members_never_come_back() {
     let context = LogEntry {
         time_ms: 1,
         origin: Origin::default(),
-        session: None,
+        once: None,
         caller: None,
         command: replace,
     }

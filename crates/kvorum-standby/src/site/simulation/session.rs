@@ -73,10 +73,7 @@ impl Session {
             }
             return Err(failure);
         }
-        let copier = Copier {
-            own: self,
-            remote: self,
-        };
+        let copier = Copier::new(self, self);
         copier.open().await?;
         while self.state().phase != Phase::Promoting {
             let wants_rest = self.world.borrow_mut().random.one_in(2);
@@ -87,6 +84,7 @@ impl Session {
                 return Ok(());
             }
         }
+        copier.copy_idempotency_keys().await?;
         copier.switch().await
     }
 

@@ -6,13 +6,16 @@ use std::sync::Arc;
 
 use kvorum_client::Bytes;
 use kvorum_model::{
-    Command, DeleteRangeRequest, KeyRange, LogEntry, Origin, PutRequest, RangeRequest, Revision, Setting,
+    Command, DeleteRangeRequest, Error, IdempotencyKey, KeyRange, LogEntry, Once, Origin, PutRequest,
+    RangeRequest, Revision, Setting,
 };
 use kvorum_mvcc::follow::{Following, Phase, SiteStep, Step};
 use kvorum_mvcc::site::{
-    Call, Feed, Kinship, Lineage, Order, Page, Reign, Role, Site, SiteId, SiteInfo, Wish,
+    Call, Feed, Handover, Kinship, Lineage, Order, Page, Reign, Role, Site, SiteId, SiteInfo, Wish,
 };
-use kvorum_mvcc::{ApplyEntry, FEATURE_LEVEL, MemStore, Options, Payload, ReadView, StateMachine, Store};
+use kvorum_mvcc::{
+    Applied, ApplyEntry, FEATURE_LEVEL, MemStore, Options, Payload, ReadView, StateMachine, Store,
+};
 use kvorum_testkit::Random;
 
 use super::{Bug, Switches};
@@ -32,6 +35,7 @@ pub(super) struct Tally {
     pub forced: u32,
     pub fenced: u32,
     pub rejoined: u32,
+    pub replayed: u32,
 }
 
 impl Tally {
@@ -43,6 +47,7 @@ impl Tally {
             forced: self.forced + other.forced,
             fenced: self.fenced + other.fenced,
             rejoined: self.rejoined + other.rejoined,
+            replayed: self.replayed + other.replayed,
         }
     }
 }
@@ -72,6 +77,8 @@ pub(super) struct World {
     /// Each state that a writer has had, with the writes that led to it.
     states: BTreeMap<Fingerprint, Rc<BTreeSet<Acknowledged>>>,
     acknowledged: Vec<Acknowledged>,
+    /// Those of them that had an idempotency key, with their entries.
+    keyed: Vec<(Acknowledged, LogEntry)>,
     /// The reigns that each site has had, copied from, or handed over to.
     reigns: [BTreeSet<u64>; SITES],
     tally: Tally,
@@ -94,6 +101,7 @@ impl World {
             machines,
             states: BTreeMap::from([((1, Vec::new()), Rc::default())]),
             acknowledged: Vec::new(),
+            keyed: Vec::new(),
             reigns: [const { BTreeSet::new() }; SITES],
             tally: Tally::default(),
             violation: None,
@@ -163,21 +171,52 @@ impl World {
     }
 
     fn commit(&mut self, site: usize, command: Command) -> bool {
+        self.apply(site, &LogEntry::new(Origin::default(), command))
+            .result
+            .is_ok()
+    }
+
+    fn apply(&mut self, site: usize, entry: &LogEntry) -> Applied {
         let machine = &mut self.machines[site];
         let revision = machine.revision();
         let entry = ApplyEntry {
             index: machine.applied().1 + 1,
             term: 1,
-            payload: Payload::Command(LogEntry::new(Origin::default(), command).encode()),
+            payload: Payload::Command(entry.encode()),
         };
-        let is_done = machine.apply(&[entry]).unwrap().replies[0].result.is_ok();
+        let applied = machine.apply(&[entry]).unwrap().replies.remove(0);
         let has_grown = machine.revision() >= revision;
         self.require(has_grown, "a revision has gone back");
-        is_done
+        applied
+    }
+
+    /// Repeats the keyed writes of a reign at its successor, and without forced switches those of all reigns.
+    fn retry_keyed_writes(&mut self, site: usize, reign: u64) {
+        for (write, entry) in self.keyed.clone() {
+            if write.reign == reign || self.switches == Switches::Planned {
+                let retry = self.apply(site, &entry);
+                let is_replayed = retry.result.is_ok() && retry.revision == write.revision;
+                let is_refused = matches!(
+                    retry.result,
+                    Err(Error::IdempotencyKeysMissing | Error::FeatureLevelTooLow)
+                );
+                self.tally.replayed += u32::from(is_replayed);
+                self.require(
+                    is_replayed || is_refused,
+                    "a retry has run again after a planned switch",
+                );
+            }
+        }
     }
 
     pub fn step(&mut self, site: usize, step: &Step, sequence: u64) -> bool {
         let before = self.site(site);
+        let step = match (step, self.bug) {
+            (Step::Site(SiteStep::Handover(_)), Bug::KeysDropped) => {
+                &Step::Site(SiteStep::Handover(Handover::default()))
+            }
+            _ => step,
+        };
         let part = step.parts(sequence, usize::MAX).remove(0);
         let is_done = self.commit(site, Command::StandbyPart(part));
         let after = self.site(site);
@@ -200,6 +239,7 @@ impl World {
                     .filter(|write| write.reign == before.lineage.head());
                 let has_all = of_source.all(|write| writes.contains(write));
                 self.require(has_all, "a planned switch has lost a write");
+                self.retry_keyed_writes(site, before.lineage.head());
             }
             _ => {}
         }
@@ -372,13 +412,24 @@ impl World {
             }),
         };
         let (mut writes, revision) = (self.writes(site), self.view(site).revision());
-        if self.commit(site, command) && self.view(site).revision() > revision {
+        let key = IdempotencyKey {
+            name: u128::from(self.now_ms).to_le_bytes(),
+            request: 0,
+            keys_max: u32::MAX,
+            keeps_refusal: true,
+        };
+        let entry = LogEntry {
+            once: self.now_ms.is_multiple_of(4).then_some(Once::Key(key)),
+            ..LogEntry::new(Origin::default(), command)
+        };
+        if self.apply(site, &entry).result.is_ok() && self.view(site).revision() > revision {
             let write = Acknowledged {
                 unix_ms: self.now_ms,
                 reign: self.site(site).lineage.head(),
                 revision: revision + 1,
             };
             self.acknowledged.push(write);
+            self.keyed.extend(entry.once.is_some().then_some((write, entry)));
             Rc::make_mut(&mut writes).insert(write);
             self.states.insert(self.fingerprint(site), writes);
         }

@@ -134,12 +134,13 @@ pub struct Wire {
 
 impl Wire {
     pub fn new(cluster: &Cluster) -> Wire {
+        Wire::to(&cluster.endpoints(0))
+    }
+
+    pub fn to(members: &[&str]) -> Wire {
         let addresses = |first| {
-            cluster
-                .endpoints(first)
-                .into_iter()
-                .map(str::to_owned)
-                .collect::<Vec<_>>()
+            let in_turn = members.iter().cycle().skip(first).take(members.len());
+            in_turn.map(|address| (*address).to_owned()).collect::<Vec<_>>()
         };
         let connect = |address| {
             Endpoint::from_shared(format!("http://{address}"))
