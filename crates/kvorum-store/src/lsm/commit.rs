@@ -12,6 +12,7 @@ use super::fault::Fault;
 use super::host::Bug;
 use super::manifest::Manifest;
 use super::shape::Sealed;
+use super::syncs::both;
 use super::table::TableFile;
 use super::tables::Placed;
 use super::values::file::ValueFile;
@@ -155,18 +156,22 @@ impl Shared {
     }
 
     fn write_change(&self, durable: &Manifest, change: &Unsettled) -> Result<(), Fault> {
-        if let Some(file) = &change.version {
-            // A start accepts a version that is ahead of the manifest. So the manifest must already list the value files that this
-            // version points into, and must already keep earlier releases away.
-            let mut ahead = durable.clone();
-            ahead.values.clone_from(&change.manifest.values);
-            ahead.next_value = change.manifest.next_value;
-            ahead.has_segments = change.manifest.has_segments;
-            if ahead != *durable {
-                ahead.write(self.home.path())?;
-            }
-            version::write(&self.home.tree(), change.manifest.version, file)?;
-        }
-        change.manifest.write(self.home.path())
+        let dir = self.home.path();
+        let Some(file) = &change.version else {
+            return change.manifest.write(dir);
+        };
+        // A start accepts a version that is ahead of the manifest. So the manifest must already list the value files that this
+        // version points into, and must already keep earlier releases away.
+        let mut ahead = durable.clone();
+        ahead.values.clone_from(&change.manifest.values);
+        ahead.next_value = change.manifest.next_value;
+        ahead.has_segments = change.manifest.has_segments;
+        let write_version = || version::write(&self.home.tree(), change.manifest.version, file);
+        let pointer = match ahead == *durable {
+            true => write_version()?,
+            false => both(write_version, || ahead.write(dir))?.0,
+        };
+        let ((), manifest) = both(|| pointer.install(), || change.manifest.prepare(dir))?;
+        manifest.install()
     }
 }

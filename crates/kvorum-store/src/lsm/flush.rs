@@ -1,13 +1,17 @@
 //! Seals memtables, and writes them to tables: oldest first, one at a time, each in one commit.
 
+use std::iter::Peekable;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
+
+use lsm_tree::InternalValue;
 
 use super::commit::Edit;
 use super::control::{Control, Worker, retry_after};
 use super::fault::{Fault, caught};
 use super::shape::Sealed;
+use super::syncs::both;
 use super::tables::Zone;
 use super::values::{self, Pointer};
 use super::{Shared, Writer, lock};
@@ -108,11 +112,50 @@ impl Shared {
         let Some(memtable) = lock(&self.structure).oldest_sealed() else {
             return Ok(());
         };
+        // Every view that reads the tables sees all of these batches, so only the newest write of each key matters.
+        let edit = self.write_zones(
+            memtable.newest().peekable(),
+            values::file::Writer::new(self.home.values(), &self.value_file_ids),
+        )?;
+
+        let mut control = lock(&self.control);
+        control.turnover.value_bytes += edit
+            .added_values
+            .iter()
+            .map(|file| file.listing.bytes)
+            .sum::<u64>();
+        for file in edit
+            .flushed
+            .iter()
+            .filter(|file| file.table.tombstone_count() > 0)
+        {
+            control.has_unflushed_tombstones = true;
+            // Sessions delete a record with nearly every write. Ordinary merges remove those soon enough.
+            if Zone::of(file.first_key()) == Zone::Versions {
+                control.schedule.suspects += file.table.tombstone_count();
+            }
+        }
+        drop(control);
+        self.commit(edit)
+    }
+
+    /// Writes sorted entries into durable files. While the last table of a zone is synced, another thread goes on with the next
+    /// zone, because the writer of a table cannot leave its thread.
+    fn write_zones(
+        &self,
+        mut entries: Peekable<impl Iterator<Item = InternalValue> + Send>,
+        mut values: values::file::Writer<'_>,
+    ) -> Result<Edit, Fault> {
+        let zone_of = |entry: &InternalValue| Zone::of(&entry.key.user_key);
+        let Some(zone) = entries.peek().map(zone_of) else {
+            return Ok(Edit {
+                added_values: values.finish()?,
+                ..Edit::default()
+            });
+        };
         let apart_bytes_min = self.apart_bytes_min.load(Ordering::Relaxed);
         let mut tables = self.table_writer();
-        let mut values = values::file::Writer::new(self.home.values(), &self.value_file_ids);
-        // Every view that reads the tables sees all of these batches, so only the newest write of each key matters.
-        for mut entry in memtable.newest() {
+        while let Some(mut entry) = entries.next_if(|entry| zone_of(entry) == zone) {
             if entry.value.len() >= apart_bytes_min || Pointer::decode(&entry.value).is_some() {
                 let number = self.next_value.fetch_add(1, Ordering::Relaxed);
                 let pointer = values.write(number, &entry.value, self.options.compress);
@@ -122,24 +165,9 @@ impl Shared {
             }
             tables.write(entry)?;
         }
-        let flushed = tables.finish()?;
-        let added_values = values.finish()?;
-
-        let mut control = lock(&self.control);
-        control.turnover.value_bytes += added_values.iter().map(|file| file.listing.bytes).sum::<u64>();
-        for file in flushed.iter().filter(|file| file.table.tombstone_count() > 0) {
-            control.has_unflushed_tombstones = true;
-            // Sessions delete a record with nearly every write. Ordinary merges remove those soon enough.
-            if Zone::of(file.first_key()) == Zone::Versions {
-                control.schedule.suspects += file.table.tombstone_count();
-            }
-        }
-        drop(control);
-        self.commit(Edit {
-            flushed,
-            added_values,
-            ..Edit::default()
-        })
+        let (first, mut edit) = both(|| tables.finish(), || self.write_zones(entries, values))?;
+        edit.flushed.splice(..0, first);
+        Ok(edit)
     }
 
     /// Tells all threads that a memtable is durable.

@@ -132,20 +132,57 @@ pub(super) fn u64_at(bytes: &[u8], at: usize) -> u64 {
 /// Replaces a file so that after a crash it holds the old contents or the new ones, whole, and after this
 /// returned the new ones.
 pub(super) fn replace_durably(path: &Path, bytes: &[u8]) -> Result<(), Fault> {
-    let temporary = path.with_extension("tmp");
-    let attempt = || -> io::Result<()> {
-        let mut file = File::create(&temporary)?;
-        file.write_all(bytes)?;
-        file.sync_all()?;
-        fs::rename(&temporary, path)?;
-        sync_dir(path.parent().expect("every file of a store is in its directory"))
-    };
-    let result = attempt().map_err(|error| Fault::io(format_args!("replacing {}", path.display()), &error));
-    if let Err(Fault::NoSpace(_)) = result {
-        // The part that was written has taken the last free blocks. If it stays, the next attempt replaces it.
-        let _ = fs::remove_file(&temporary);
+    Replacement::prepare(path, bytes)?.install()
+}
+
+/// The new contents of a file, durable under a temporary name. A file has one at a time.
+pub(super) struct Replacement {
+    path: PathBuf,
+    is_installed: bool,
+}
+
+impl Replacement {
+    pub(super) fn prepare(path: &Path, bytes: &[u8]) -> Result<Replacement, Fault> {
+        let replacement = Replacement {
+            path: path.to_owned(),
+            is_installed: false,
+        };
+        let write = || {
+            let mut file = File::create(replacement.temporary())?;
+            file.write_all(bytes)?;
+            file.sync_all()
+        };
+        write().map_err(|error| replacement.fault(&error))?;
+        Ok(replacement)
     }
-    result
+
+    /// Puts it in the place of the file, durably.
+    pub(super) fn install(mut self) -> Result<(), Fault> {
+        fs::rename(self.temporary(), &self.path).map_err(|error| self.fault(&error))?;
+        self.is_installed = true;
+        let dir = self
+            .path
+            .parent()
+            .expect("every file of a store is in its directory");
+        sync_dir(dir).map_err(|error| self.fault(&error))
+    }
+
+    fn temporary(&self) -> PathBuf {
+        self.path.with_extension("tmp")
+    }
+
+    fn fault(&self, error: &io::Error) -> Fault {
+        Fault::io(format_args!("replacing {}", self.path.display()), error)
+    }
+}
+
+impl Drop for Replacement {
+    fn drop(&mut self) {
+        if !self.is_installed {
+            // It may have taken the last free blocks. If it stays, the next attempt replaces it.
+            let _ = fs::remove_file(self.temporary());
+        }
+    }
 }
 
 /// Makes the names in a directory durable.

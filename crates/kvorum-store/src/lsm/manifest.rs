@@ -23,7 +23,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 use super::blocks::is_only_checksum_wrong;
 use super::fault::Fault;
-use super::layout::{VALUES, check_format, replace_durably, u32_at, u64_at};
+use super::layout::{Replacement, VALUES, check_format, u32_at, u64_at};
 use super::scrub::checksum;
 use super::tables::Tables;
 use super::values::file::Listing;
@@ -96,7 +96,11 @@ impl Manifest {
 
     /// Writes it durably into the generation's directory.
     pub(super) fn write(&self, dir: &Path) -> Result<(), Fault> {
-        replace_durably(&dir.join(MANIFEST), &self.encode())
+        self.prepare(dir)?.install()
+    }
+
+    pub(super) fn prepare(&self, dir: &Path) -> Result<Replacement, Fault> {
+        Replacement::prepare(&dir.join(MANIFEST), &self.encode())
     }
 
     pub(super) fn read(dir: &Path) -> Result<Self, Fault> {

@@ -2,7 +2,7 @@
 //!
 //! A batch goes to a [`memtable`], which [`flush`] writes to [`table`] files, and its large [`values`] to files of their own. [`tables`]
 //! orders the tables, and [`merge`] keeps them few and free of garbage, at the [`pace`] of the writes and within the free [`space`]. Each
-//! change is a [`commit`] of a [`version`] and a [`manifest`], in the directory that [`layout`] describes. Readers hold a [`view`],
+//! change is a [`commit`] of a [`version`] and a [`manifest`], in the directory that [`layout`] describes, with few [`syncs`] in a row. Readers hold a [`view`],
 //! and [`holds`] tracks the long ones. Threads, the clock and the free space come from the [`host`].
 //! `docs/design/store-format.md` has the files byte by byte and every rule with its reason.
 //!
@@ -46,6 +46,7 @@ mod removal;
 mod scrub;
 mod shape;
 mod space;
+mod syncs;
 mod table;
 mod tables;
 #[cfg(test)]

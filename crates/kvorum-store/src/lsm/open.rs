@@ -34,7 +34,7 @@ impl Opened {
         }
         let tables = Arc::<Tables>::default();
         let manifest = Manifest::empty(home.number);
-        version::write(&home.tree(), manifest.version, &version::encode(&tables, true))?;
+        version::write(&home.tree(), manifest.version, &version::encode(&tables, true))?.install()?;
         manifest.write(home.path())?;
         Ok(Opened {
             table_dir: TableDir::new(home.tables(), cache_bytes, 0),

@@ -12,7 +12,8 @@ use bytes::{Buf, BufMut, TryGetError};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::fault::Fault;
-use super::layout::{replace_durably, u64_at};
+use super::layout::{Replacement, replace_durably, u64_at};
+use super::syncs::both;
 use super::table::{Summary, Volume};
 use super::tables::{Place, Placed, Tables, Zone};
 
@@ -66,14 +67,17 @@ impl Version {
     }
 }
 
-/// Writes an encoded version, and then points to it. After a failure, the same call may be repeated.
-pub(super) fn write(tree: &Path, number: u64, file: &[u8]) -> Result<(), Fault> {
-    replace_durably(&path(tree, number), file)?;
+/// Writes an encoded version, and returns the pointer that switches to it. After a failure, the same call may be repeated.
+pub(super) fn write(tree: &Path, number: u64, file: &[u8]) -> Result<Replacement, Fault> {
     let mut pointer = Vec::with_capacity(POINTER_BYTES);
     pointer.put_u64_le(number);
     pointer.put_u128_le(xxh3_128(file));
     pointer.put_u8(0);
-    replace_durably(&tree.join(POINTER), &pointer)
+    let ((), pointer) = both(
+        || replace_durably(&path(tree, number), file),
+        || Replacement::prepare(&tree.join(POINTER), &pointer),
+    )?;
+    Ok(pointer)
 }
 
 pub(super) fn encode(tables: &Tables, allows_rollback: bool) -> Vec<u8> {

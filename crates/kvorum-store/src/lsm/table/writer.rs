@@ -17,10 +17,9 @@ use lsm_tree::{CompressionType, InternalValue};
 use super::{Summary, TableDir, TableFile};
 use crate::lsm::TABLE_BYTES_MAX;
 use crate::lsm::fault::{Fault, guarded};
+use crate::lsm::syncs::Pieces;
 use crate::lsm::tables::Zone;
 
-/// A growing file is synced after so many bytes. The log shares the disk, and its syncs would wait behind a whole file.
-pub(in crate::lsm) const PIECE_BYTES: usize = 1 << 20;
 /// A table holds at most this many times its size in uncompressed entries.
 const COMPRESSION_MAX: u64 = 8;
 /// The length of the file is read about so many times while a table of incompressible entries fills.
@@ -51,6 +50,7 @@ pub(in crate::lsm) struct TableFormat {
 pub(in crate::lsm) struct TableWriter<'a> {
     dir: &'a TableDir,
     format: TableFormat,
+    pieces: Pieces,
     growing: Option<Growing>,
     done: Vec<Arc<TableFile>>,
 }
@@ -79,6 +79,7 @@ impl TableWriter<'_> {
         TableWriter {
             dir,
             format,
+            pieces: Pieces::new(),
             growing: None,
             done: Vec::new(),
         }
@@ -112,7 +113,10 @@ impl TableWriter<'_> {
         guarded(WRITING, || table.writer.write(entry))?;
         if table.summary.volume.raw_bytes >= table.measured_at + table_bytes / MEASUREMENTS {
             table.measured_at = table.summary.volume.raw_bytes;
-            table.file.measure().map_err(|error| Fault::io(WRITING, &error))?;
+            table
+                .file
+                .measure(&mut self.pieces)
+                .map_err(|error| Fault::io(WRITING, &error))?;
         }
         Ok(())
     }
@@ -180,13 +184,10 @@ impl Growing {
 impl Unfinished {
     /// Reads the length, and syncs the file if it has grown by a piece. The kernel reports a failed write to this descriptor and to
     /// the writer's own, so neither hides it from the other.
-    fn measure(&mut self) -> io::Result<()> {
+    fn measure(&mut self, pieces: &mut Pieces) -> io::Result<()> {
         self.bytes = self.path.metadata()?.len();
-        if self.bytes >= self.synced_bytes + PIECE_BYTES as u64 {
-            self.synced_bytes = self.bytes;
-            File::open(&self.path)?.sync_data()?;
-        }
-        Ok(())
+        let sync = || File::open(&self.path)?.sync_data();
+        pieces.sync_if_due(self.bytes, &mut self.synced_bytes, sync)
     }
 }
 

@@ -23,8 +23,8 @@ use super::ahead::Reads;
 use crate::lsm::fault::Fault;
 use crate::lsm::layout::{sync_dir, u64_at};
 use crate::lsm::lock;
+use crate::lsm::syncs::{PIECE_BYTES_MIN, Pieces, both};
 use crate::lsm::table::open_tables_max;
-use crate::lsm::table::writer::PIECE_BYTES;
 
 /// A writer begins another file at this size.
 pub(super) const FILE_BYTES: u64 = 64 << 20;
@@ -293,6 +293,7 @@ fn damaged(number: u64) -> io::Error {
 pub(in crate::lsm) struct Writer<'a> {
     dir: PathBuf,
     ids: &'a AtomicU64,
+    pieces: Pieces,
     open: Option<Open>,
     done: Vec<Arc<ValueFile>>,
     scratch: Vec<u8>,
@@ -302,10 +303,10 @@ struct Open {
     file: File,
     /// Removes the file if the writer is given up.
     guard: Arc<ValueFile>,
-    /// What is not written yet. The disk gets a piece at a time, so that the log does not wait behind a whole file.
-    piece: Vec<u8>,
+    unwritten: Vec<u8>,
     index: Vec<u8>,
     bytes: u64,
+    synced_bytes: u64,
     hash: Xxh3,
 }
 
@@ -314,6 +315,7 @@ impl Writer<'_> {
         Writer {
             dir,
             ids,
+            pieces: Pieces::new(),
             open: None,
             done: Vec::new(),
             scratch: Vec::new(),
@@ -356,7 +358,7 @@ impl Writer<'_> {
     fn append(&mut self, number: u64, record: &[u8]) -> io::Result<()> {
         let mut open = self.open.take().map_or_else(|| self.begin(number), Ok)?;
         open.note(number);
-        open.write(record)?;
+        open.write(record, &mut self.pieces)?;
         match open.bytes >= FILE_BYTES {
             true => self.done.push(open.finish(&self.dir)?),
             false => self.open = Some(open),
@@ -383,26 +385,31 @@ impl Writer<'_> {
         Ok(Open {
             file: File::create(&guard.path)?,
             guard,
-            piece: Vec::new(),
+            unwritten: Vec::new(),
             index: Vec::new(),
             bytes: 0,
+            synced_bytes: 0,
             hash: Xxh3::new(),
         })
     }
 
     /// Makes the files and their names durable.
     pub(in crate::lsm) fn finish(mut self) -> Result<Vec<Arc<ValueFile>>, Fault> {
-        let mut finish = || {
-            self.done
-                .extend(self.open.take().map(|open| open.finish(&self.dir)).transpose()?);
+        if self.open.is_none() && self.done.is_empty() {
+            return Ok(Vec::new());
+        }
+        let fault = |error| Fault::io("writing a value file", &error);
+        let (last, ()) = both(
+            || {
+                self.open
+                    .map(|open| open.finish(&self.dir))
+                    .transpose()
+                    .map_err(fault)
+            },
             // The directory itself may be new.
-            let dirs = self
-                .dir
-                .ancestors()
-                .take(if self.done.is_empty() { 0 } else { 2 });
-            dirs.into_iter().try_for_each(sync_dir)
-        };
-        finish().map_err(|error| Fault::io("writing a value file", &error))?;
+            || self.dir.ancestors().take(2).try_for_each(sync_dir).map_err(fault),
+        )?;
+        self.done.extend(last);
         Ok(self.done)
     }
 }
@@ -413,28 +420,30 @@ impl Open {
             .extend([number.to_le_bytes(), self.bytes.to_le_bytes()].as_flattened());
     }
 
-    fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.piece.extend_from_slice(bytes);
+    fn write(&mut self, bytes: &[u8], pieces: &mut Pieces) -> io::Result<()> {
+        self.unwritten.extend_from_slice(bytes);
         self.bytes += bytes.len() as u64;
-        match self.piece.len() >= PIECE_BYTES {
-            true => self.sync(),
-            false => Ok(()),
+        if (self.unwritten.len() as u64) < PIECE_BYTES_MIN {
+            return Ok(());
         }
+        self.write_out()?;
+        pieces.sync_if_due(self.bytes, &mut self.synced_bytes, || self.file.sync_data())
     }
 
-    fn sync(&mut self) -> io::Result<()> {
-        self.hash.update(&self.piece);
-        self.file.write_all(&self.piece)?;
-        self.piece.clear();
-        self.file.sync_data()
+    fn write_out(&mut self) -> io::Result<()> {
+        self.hash.update(&self.unwritten);
+        self.file.write_all(&self.unwritten)?;
+        self.unwritten.clear();
+        Ok(())
     }
 
     fn finish(mut self, dir: &Path) -> io::Result<Arc<ValueFile>> {
         let values = (self.index.len() / ENTRY_BYTES) as u64;
         self.note(u64::MAX);
         let bytes = self.bytes + self.index.len() as u64;
-        self.piece.append(&mut self.index);
-        self.sync()?;
+        self.unwritten.append(&mut self.index);
+        self.write_out()?;
+        self.file.sync_data()?;
         self.guard.keep(true);
         let listing = Listing {
             values,
