@@ -362,6 +362,15 @@ data:
               summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptors."
               action: Raise the limit of open files, or lower connections-max.
 
+          - alert: KvorumTokenExpires
+            expr: kvorum_condition{job=~".+", alert="KvorumTokenExpires"} == 1
+            for: 5m
+            labels:
+              severity: warning
+            annotations:
+              summary: "{{ $labels.instance }} reports an API token that is about to expire, or has expired."
+              action: kvorum token list shows which. Give its application a new token, and revoke the old one.
+
           - alert: KvorumCertificateExpiresSoon
             expr: kvorum_certificate_expiry_timestamp_seconds{job=~".+"} - time() < 14 * 86400
             labels:

@@ -333,6 +333,20 @@ tests:
               summary: The p99 write latency of a is 1.304s.
               action: Check the fsync latency and the leader's CPU load.
 
+  - name: an API token enters the end of its life
+    interval: 1m
+    input_series:
+      - {series: 'kvorum_condition{job="raft-kv-store", instance="a", alert="KvorumTokenExpires"}', values: 0x10 1x20}
+    alert_rule_test:
+      - {alertname: KvorumTokenExpires, eval_time: 15m}
+      - alertname: KvorumTokenExpires
+        eval_time: 17m
+        exp_alerts:
+          - exp_labels: {job: raft-kv-store, instance: a, alert: KvorumTokenExpires, severity: warning}
+            exp_annotations:
+              summary: a reports an API token that is about to expire, or has expired.
+              action: kvorum token list shows which. Give its application a new token, and revoke the old one.
+
   - name: a certificate that expires in 14 days and 10 minutes, and one that is renewed after it has expired
     interval: 10s
     input_series:

@@ -101,6 +101,7 @@ class Production(unittest.TestCase):
         terminal.expect(f"kvorum user list {AS_SHOP}", "error: …permission denied…")
         terminal.expect(f"kvorum user list {AS_SHOP} --user root < root.password", "root\nshop")
         terminal.expect(f"kvorum get shop/drill {AS_SHOP} --user shop < shop.password", "hello")
+        terminal.expect("kvorum user list --token-file shop.token", "error: …permission denied…")
         terminal.expect("kvorum settings set history 24h", "…")
         for address in MACHINES:
             terminal.expect(f"curl --silent --fail {address}:2381/metrics", "…\nkvorum_backup_failing 0\n…")

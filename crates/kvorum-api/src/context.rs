@@ -6,11 +6,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use http::{Extensions, HeaderMap, HeaderValue};
-use kvorum_model::{CommandLimits, IdempotencyKey, Once, SessionRef};
+use kvorum_model::{CommandLimits, IdempotencyKey, Once, SessionRef, TokenHash};
 use kvorum_proto::Outcome;
 use tonic::{Request, Status};
 
 use crate::audit::{Proof, RequestAudit};
+use crate::auth::api_tokens;
 use crate::errors::Cause;
 use crate::port::Secured;
 use crate::replica::handle::ReplicaHandle;
@@ -61,6 +62,8 @@ pub struct Context {
     pub require_leader: bool,
     /// The caller's auth token. Must not appear in debug output.
     pub token: Option<Arc<str>>,
+    /// See [`Context::api_token`].
+    pub token_hash: Option<TokenHash>,
     /// The user name in the client's TLS certificate. Ignored if there is a token.
     pub certified: Option<Arc<str>>,
     /// Maximum number of comparisons in a transaction, and of operations in each branch. Set by APIs that have their
@@ -131,9 +134,16 @@ impl Context {
         let audit = RequestAudit::of(extensions);
         // The permission check normally adds the user to the audit record. Some requests end before that check, so add
         // the user here too.
-        let known = token.filter(|_| audit.is_on());
-        if let Some(user) = known.and_then(|token| handle.tokens().user(token)) {
-            audit.user(&user, Proof::Token);
+        let token_hash = token.and_then(api_tokens::recognize);
+        if audit.is_on() {
+            if let Some(user) = token.and_then(|token| handle.tokens().user(token)) {
+                audit.user(&user, Proof::Token);
+            }
+            if let Some(hash) = &token_hash
+                && let Some(token) = handle.state().auth().api_token(hash)
+            {
+                audit.api_token(token);
+            }
         }
         if let (None, Some(user)) = (token, &certified) {
             audit.user(user, Proof::Certificate);
@@ -145,6 +155,7 @@ impl Context {
             local,
             require_leader: requires_leader(headers),
             token: token.map(Arc::from),
+            token_hash,
             certified,
             txn_ops_max: None,
             extra_bytes: 0,
@@ -168,6 +179,12 @@ impl Context {
     #[inline]
     pub(crate) fn only_replays(&self) -> bool {
         matches!(self.idempotency, Idempotency::Key(key) if key.keys_max == 0)
+    }
+
+    /// The hash of the caller's token, if that claims to be an API token.
+    #[inline]
+    pub fn api_token(&self) -> Option<&TokenHash> {
+        self.token_hash.as_ref().filter(|_| self.token.is_some())
     }
 
     /// Fails if the caller requires a leader and none is known.

@@ -189,6 +189,7 @@ impl MemberApi {
         if result.is_err() {
             self.metrics.read_indexes_failed.add_one();
         }
-        result
+        result?;
+        self.refuse_unknown_api_token(context)
     }
 }

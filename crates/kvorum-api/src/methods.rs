@@ -131,6 +131,7 @@ const ELECTION: &str = "v3electionpb.Election";
 const KVORUM: &str = "kvorum.v1.Kvorum";
 const UPGRADE: &str = "kvorum.v1.Upgrade";
 const SETTINGS: &str = "kvorum.v1.Settings";
+const TOKENS: &str = "kvorum.v1.Tokens";
 const FOLLOW: &str = "kvorum.v1.Follow";
 const SITE: &str = "kvorum.v1.Site";
 const REPLICATION: &str = "kvorum.v1.Replication";
@@ -225,6 +226,11 @@ pub static METHODS: &[MethodInfo] = &[
 
     read(SETTINGS, "Get", User),
     write(SETTINGS, "Set", Admin),
+
+    write(TOKENS, "Create", Admin).on_standby(false).gateway(&["kvorum/token/create"]),
+    read(TOKENS, "List", Admin).leader(EachCall).gateway(&["kvorum/token/list"]),
+    write(TOKENS, "Revoke", Admin).on_standby(false).gateway(&["kvorum/token/revoke"]),
+    write(TOKENS, "Logout", User).gateway(&["kvorum/logout"]),
 
     read(FOLLOW, "Status", User),
     write(FOLLOW, "Promote", Admin).traced(Untimed),

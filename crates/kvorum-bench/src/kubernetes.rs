@@ -80,7 +80,12 @@ pub(super) fn run(args: &BenchArgs) -> Result<(), Failure> {
 
 impl Run<'_> {
     fn new(args: &BenchArgs) -> Result<Run<'_>, Failure> {
-        let credentials = args.credentials()?;
+        let token = args.api_token()?;
+        let credentials = if token.is_some() {
+            None
+        } else {
+            args.credentials()?
+        };
         let client = |endpoint: &String| {
             let options = Options {
                 endpoints: vec![endpoint.trim().to_owned()],
@@ -89,7 +94,11 @@ impl Run<'_> {
                 sessions: false,
                 credentials: credentials.clone(),
             };
-            Client::over_tls(options, &TlsOptions::from(&args.tls))
+            let tls = TlsOptions::from(&args.tls);
+            match &token {
+                Some(token) => Client::with_token(options, &tls, token),
+                None => Client::over_tls(options, &tls),
+            }
         };
         Ok(Run {
             args,

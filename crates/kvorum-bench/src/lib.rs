@@ -112,6 +112,8 @@ pub struct BenchArgs {
     )]
     user: Option<UserArg>,
     #[command(flatten)]
+    token: kvorum_cli::token::TokenArgs,
+    #[command(flatten)]
     tls: TlsArgs,
     /// Number of connections
     #[arg(long, value_name = "N", default_value_t = 6, value_parser = clap::value_parser!(u16).range(1..=1024))]
@@ -200,6 +202,11 @@ impl BenchArgs {
 
     fn credentials(&self) -> Result<Option<kvorum_client::Credentials>, Failure> {
         self.user.as_ref().map(UserArg::credentials).transpose()
+    }
+
+    /// The API token, which takes the place of the credentials.
+    fn api_token(&self) -> Result<Option<String>, Failure> {
+        Ok(self.token.token(self.user.as_ref())?.map(|token| token.0))
     }
 }
 
@@ -368,7 +375,10 @@ impl Access {
             tls,
             config,
         };
-        let token = log_in(args, &access)?;
+        let token = match args.api_token()? {
+            None => log_in(args, &access)?,
+            token => token,
+        };
         Ok(Access { token, ..access })
     }
 

@@ -13,6 +13,7 @@ use kvorum_model::units::{format_duration, parse_bool, parse_duration};
 use crate::context;
 use crate::failure::Failure;
 use crate::password::{UserArg, parse_user};
+use crate::token::{Token, TokenArgs};
 
 /// How long a command waits for a response before it prints the reason for the delay.
 const NOTICE_DELAY: Duration = Duration::from_secs(1);
@@ -85,6 +86,9 @@ pub struct ClientArgs {
         value_parser = parse_user
     )]
     pub user: Option<UserArg>,
+    #[allow(missing_docs)]
+    #[command(flatten)]
+    pub token: TokenArgs,
     // No doc comment is needed: each option in `TlsArgs` has its own help text.
     #[allow(missing_docs)]
     #[command(flatten)]
@@ -117,6 +121,8 @@ pub struct TlsArgs {
 pub struct Identity {
     /// User name and password.
     pub credentials: Option<Credentials>,
+    /// An API token, which takes the place of the credentials.
+    pub token: Option<Token>,
     /// The client certificate, and the CA certificates that verify servers.
     pub tls: TlsOptions,
 }
@@ -130,7 +136,10 @@ impl Identity {
             credentials: self.credentials.clone(),
             ..Options::default()
         };
-        Client::over_tls(options, &self.tls)
+        match &self.token {
+            Some(Token(token)) => Client::with_token(options, &self.tls, token),
+            None => Client::over_tls(options, &self.tls),
+        }
     }
 }
 
@@ -172,8 +181,11 @@ impl ClientArgs {
     /// The credentials and certificates of the user. Reads the password from standard input if it was not given.
     pub fn identity(&self) -> Result<Identity, Failure> {
         crate::advice::set_connection(self.given_endpoints().len(), || self.connection_words());
+        let token = self.token.token(self.user.as_ref())?;
+        let user = self.user.as_ref().filter(|_| token.is_none());
         Ok(Identity {
-            credentials: self.user.as_ref().map(UserArg::credentials).transpose()?,
+            credentials: user.map(UserArg::credentials).transpose()?,
+            token,
             tls: (&self.tls).into(),
         })
     }
@@ -205,6 +217,11 @@ impl ClientArgs {
                 endpoints,
             ),
             ("--user", name(&self.user), name(&user)),
+            (
+                "--token-file",
+                self.token.flag().map(|file| file.display().to_string()),
+                None,
+            ),
             ("--cacert", path(&self.tls.cacert), variable("KVORUM_CACERT")),
             ("--cert", path(&self.tls.cert), variable("KVORUM_CERT")),
             ("--key", path(&self.tls.key), variable("KVORUM_KEY")),

@@ -6,8 +6,8 @@ use std::process::ExitStatus;
 
 use crate::failure::{self, Failure};
 
-/// The variable that may hold the caller's password.
-pub const CREDENTIALS_VARIABLE: &str = "KVORUM_USER";
+/// The variables that may hold the caller's password or token.
+pub const CREDENTIALS_VARIABLES: [&str; 3] = ["KVORUM_USER", "KVORUM_TOKEN", "KVORUM_TOKEN_FILE"];
 
 /// The error of a command that did not start.
 pub fn cannot_run(command: &std::process::Command, error: &io::Error) -> Failure {

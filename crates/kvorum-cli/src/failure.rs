@@ -162,7 +162,7 @@ fn advice_on(words: &str) -> Option<&'static str> {
         (UNKNOWN_AUTHORITY, "give the certificate of that CA with --cacert"),
         (CERTIFICATE_REQUIRED, "give one with --cert and --key"),
     ];
-    const OF_ETCD: [(EtcdError, &str); 11] = [
+    const OF_ETCD: [(EtcdError, &str); 12] = [
         (
             EtcdError::RequestTooLarge,
             "the limit is the members' --request-bytes-max, 1.5MiB by default (with etcd's flags: --max-request-bytes)",
@@ -185,6 +185,10 @@ fn advice_on(words: &str) -> Option<&'static str> {
             "it has ended or never existed: `kvorum lease list` lists the active leases",
         ),
         (EtcdError::NoUser, "authentication is enabled: use --user NAME"),
+        (
+            EtcdError::InvalidToken,
+            "the token has expired, was revoked, or belongs to another cluster",
+        ),
         (EtcdError::AuthenticationFailed, "check the name and the password"),
         (
             EtcdError::PermissionDenied,

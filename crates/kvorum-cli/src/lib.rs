@@ -27,4 +27,5 @@ pub mod records;
 pub mod scratch;
 pub mod stdin;
 pub mod text;
+pub mod token;
 pub mod txn;

@@ -33,6 +33,7 @@
 //! | to | use |
 //! |---|---|
 //! | connect with certificates or a password | [`Client::over_tls`] or [`Client::new`], then [`Client::connected`] |
+//! | connect with an API token | [`Client::with_token`] |
 //! | read and write | [`Client::get`], [`Client::get_prefix`], [`Client::put`]; [`IntoBytes`] lists the types of keys |
 //! | compare, write and delete atomically | [`Txn`], [`Client::commit`] |
 //! | limit the time of one call | [`Client::with_timeout`] |
@@ -113,6 +114,7 @@ mod settings;
 mod shared;
 mod site;
 mod snapshot;
+mod tokens;
 mod transfer;
 mod txn;
 mod updates;
@@ -274,7 +276,7 @@ impl Client {
         Client::build(options, tls, None)
     }
 
-    /// A client that sends a token from elsewhere, such as a JWT, and does not log in. Calls fail when the token expires.
+    /// A client that sends an API token or a JWT, and does not log in. Calls fail when the token expires.
     ///
     /// # Errors
     /// As [`Client::over_tls`], and if `options` has credentials or the token is not printable ASCII.

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use kvorum_proto::codec::decode;
-use kvorum_proto::{EtcdError, Reason};
+use kvorum_proto::{API_TOKEN_PREFIX, EtcdError, Reason};
 use tokio::time::Instant;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::Channel;
@@ -238,8 +238,13 @@ impl Client {
 
     /// Why the server requires another login, if this refusal says so. The client then drops its token.
     pub(crate) fn relogin(&self, text: &str) -> Option<Relogin> {
-        let login = self.inner.login.as_ref()?;
         let why = Relogin::of(text)?;
+        let Some(login) = &self.inner.login else {
+            // Unlike a JWT, an API token outlasts a change of users, so the call only has to be repeated.
+            let is_api_token = |token: &Token| token.as_bytes().starts_with(API_TOKEN_PREFIX.as_bytes());
+            let has_api_token = self.inner.token.as_ref().is_some_and(is_api_token);
+            return (has_api_token && why == Relogin::Outdated).then_some(why);
+        };
         login.token.forget();
         Some(why)
     }

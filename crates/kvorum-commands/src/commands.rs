@@ -47,6 +47,7 @@ pub mod settings;
 pub mod snapshot;
 pub mod standby;
 pub mod status;
+pub mod token;
 pub mod top;
 pub mod tree;
 pub mod txn;

@@ -96,6 +96,7 @@ impl LocalMember {
         let is_mutual = port.trusted_ca_file.is_some();
         Identity {
             credentials: None,
+            token: None,
             tls: TlsOptions {
                 ca_file: ca_file.cloned(),
                 cert_file: port.cert_file.clone().filter(|_| is_mutual),

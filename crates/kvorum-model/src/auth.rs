@@ -21,6 +21,38 @@ impl fmt::Debug for Secret {
     }
 }
 
+/// The SHA-256 of an API token, by which the cluster knows it. It is not shown.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct TokenHash(pub [u8; 32]);
+
+impl fmt::Debug for TokenHash {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("TokenHash(…)")
+    }
+}
+
+/// A lasting credential of a user, without its secret.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct ApiToken {
+    /// The hash of the secret.
+    pub hash: TokenHash,
+    /// The user whose permissions it has.
+    pub user: String,
+    /// Unique among the tokens of that user.
+    pub name: String,
+    /// The Unix time of its creation, in ms.
+    pub created_ms: u64,
+    /// The Unix time from which members refuse it, in ms. The state machine never compares it with a clock.
+    pub expires_ms: u64,
+}
+
+impl ApiToken {
+    /// Whether it has expired at this Unix time.
+    pub fn is_expired(&self, now_ms: u64) -> bool {
+        self.expires_ms <= now_ms
+    }
+}
+
 /// Who asks, as the member that took the request knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Caller {
@@ -64,12 +96,12 @@ pub struct Permission {
 }
 
 /// A change of users, roles and permissions. Each that changes something makes the next auth revision, but for
-/// turning authentication on.
+/// turning authentication on, logins and logouts.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum AuthCommand {
     /// From now on who asks must be known, and may do what is permitted.
     Enable,
-    /// From now on everybody may do everything again; tokens end.
+    /// From now on everybody may do everything again; the tokens of logins end.
     Disable,
     /// Somebody showed the right password: all members learn of a token.
     Authenticate {
@@ -89,12 +121,12 @@ pub enum AuthCommand {
         /// It has none and never gets one: it can only be known otherwise than by a password.
         no_password: bool,
     },
-    /// A user and its tokens go.
+    /// A user goes, with its logins and API tokens.
     UserDelete {
         /// Its name.
         name: String,
     },
-    /// A user has another password; its tokens end.
+    /// A user has another password; the tokens of its logins end.
     UserChangePassword {
         /// Its name.
         name: String,
@@ -139,4 +171,15 @@ pub enum AuthCommand {
         /// The range.
         range: KeyRange,
     },
+    /// A user gets an API token.
+    TokenCreate(ApiToken),
+    /// An API token goes.
+    TokenRevoke {
+        /// Its user.
+        user: String,
+        /// Its name.
+        name: String,
+    },
+    /// All members forget the token of a login.
+    LogOut(Secret),
 }

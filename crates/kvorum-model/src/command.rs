@@ -244,6 +244,9 @@ impl Command {
             Command::ClusterSetting(setting) => setting.feature_level(),
             Command::WallClock { .. } => Some(6),
             Command::ExpireIdempotencyKeys => Some(11),
+            Command::Auth(
+                AuthCommand::TokenCreate(_) | AuthCommand::TokenRevoke { .. } | AuthCommand::LogOut(_),
+            ) => Some(11),
             // Only versions that read its parts can found a standby. The service for join tokens checks their level itself.
             _ => None,
         }

@@ -23,6 +23,8 @@ pub enum ErrorKind {
     Denied,
     /// Who asks is not known (any more): log in again.
     Unauthenticated,
+    /// This member cannot decide now: try again, or at another one.
+    Unavailable,
 }
 
 /// Why the state machine, or the check before it, refuses a request. Identical on every replica.
@@ -114,6 +116,14 @@ pub enum Error {
     PermissionDenied,
     /// The token is unknown here: it expired, its user or authentication changed, or this member started anew.
     InvalidToken,
+    /// The user has an API token of that name.
+    TokenExists,
+    /// The user has no API token of that name.
+    TokenNotFound,
+    /// There are [`crate::limits::API_TOKENS_MAX`] API tokens.
+    TooManyTokens,
+    /// This member does not know the API token, but may only be behind.
+    TokenUnconfirmed,
     /// Members of an older version could not read the command.
     FeatureLevelTooLow,
     /// There are [`crate::limits::JOIN_TOKENS_MAX`] join tokens.
@@ -157,16 +167,17 @@ impl Error {
             | InvalidAuthManagement
             | OldAuthRevision => ErrorKind::Invalid,
             Compacted | FutureRevision | LeaseTtlTooLarge => ErrorKind::OutOfRange,
-            LeaseNotFound | JoinTokenNotFound => ErrorKind::NotFound,
+            LeaseNotFound | JoinTokenNotFound | TokenNotFound => ErrorKind::NotFound,
             LeaseExists | SessionExpired | Skipped | RootUserNotFound | RootRoleNotGranted | UserExists
             | UserNotFound | RoleExists | RoleNotFound | RoleNotGranted | PermissionNotGranted
-            | AuthNotEnabled | FeatureLevelTooLow => ErrorKind::FailedPrecondition,
-            TooManySessions | TooManyJoinTokens | NoSpace => ErrorKind::Exhausted,
+            | AuthNotEnabled | FeatureLevelTooLow | TokenExists => ErrorKind::FailedPrecondition,
+            TooManySessions | TooManyJoinTokens | TooManyTokens | NoSpace => ErrorKind::Exhausted,
             TooManyIdempotencyKeys | IdempotencyKeysMissing => ErrorKind::Exhausted,
             ReadsCompacted { .. } => ErrorKind::OutOfRange,
             Corrupt => ErrorKind::DataLoss,
             PermissionDenied => ErrorKind::Denied,
             InvalidToken => ErrorKind::Unauthenticated,
+            TokenUnconfirmed => ErrorKind::Unavailable,
         }
     }
 }
@@ -242,6 +253,19 @@ impl fmt::Display for Error {
             AuthNotEnabled => "etcdserver: authentication is not enabled",
             PermissionDenied => "etcdserver: permission denied",
             InvalidToken => "etcdserver: invalid auth token",
+            TokenExists => "kvorum: the user has a token of this name; choose another name, or revoke that token",
+            TokenNotFound => "kvorum: the user has no token of this name; `kvorum token list` shows all",
+            TooManyTokens => {
+                return write!(
+                    f,
+                    "kvorum: the cluster has {} API tokens, which is the limit; revoke expired or unused ones (`kvorum token list`)",
+                    crate::limits::API_TOKENS_MAX
+                );
+            }
+            TokenUnconfirmed => {
+                "kvorum: this member does not know the token, and cannot catch up with its cluster; try again, preferably at \
+                 another member"
+            }
             FeatureLevelTooLow => {
                 "kvorum: not available while a member runs an older version or has not started; upgrade and start all \
                  members (`kvorum member list`)"

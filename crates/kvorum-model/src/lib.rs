@@ -18,7 +18,7 @@ mod types;
 pub mod units;
 mod validate;
 
-pub use auth::{Access, AuthCommand, Caller, Permission, ROOT_ROLE, ROOT_USER, Secret};
+pub use auth::{Access, ApiToken, AuthCommand, Caller, Permission, ROOT_ROLE, ROOT_USER, Secret, TokenHash};
 pub use codec::{DecodeError, SizedCommand};
 pub use command::{
     Alarm, Command, IdempotencyKey, LeaseProof, LeaseRemainder, MemberRecord, Once, Origin, Reply, SessionRef,

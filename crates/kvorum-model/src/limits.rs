@@ -37,6 +37,8 @@ pub const JOIN_TOKEN_HASH_BYTES: usize = 32;
 pub const JOIN_TOKENS_MAX: usize = 256;
 /// Longest time for which a join token is valid, in ms: 30 days.
 pub const JOIN_TOKEN_MS_MAX: u64 = 30 * 24 * 60 * 60 * 1000;
+/// Most API tokens at one time, including the expired ones.
+pub const API_TOKENS_MAX: usize = 4096;
 /// The largest size of a cluster that looks after itself.
 pub const CLUSTER_SIZE_MAX: usize = 9;
 /// Most records of compacted history that a member removes in a second, by default.

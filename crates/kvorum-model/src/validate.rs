@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use crate::auth::{AuthCommand, Secret};
+use crate::auth::{ApiToken, AuthCommand, Secret};
 use crate::codec::SizedCommand;
 use crate::command::Command;
 use crate::error::Error;
@@ -207,6 +207,11 @@ fn check_auth(command: &AuthCommand, limits: &CommandLimits) -> Result<(), Error
             check_name(name)?;
             check_range(range)
         }
+        AuthCommand::TokenCreate(ApiToken { user, name, .. }) | AuthCommand::TokenRevoke { user, name } => {
+            check_name(user)?;
+            check_name(name)
+        }
+        AuthCommand::LogOut(token) => check_secret(token),
     }
 }
 

@@ -88,6 +88,10 @@ pub(crate) const REMOVAL_CANCELED: u32 = 10;
 /// From this level on, entries can have idempotency keys, and sites hand those over. Earlier versions cannot read either.
 pub const IDEMPOTENCY_KEYS: u32 = 11;
 
+/// From this level on, users can have API tokens, and a login can end at all members. Earlier versions cannot read those entries,
+/// nor accounts with tokens.
+pub const API_TOKENS: u32 = 11;
+
 /// The highest feature level that a command asks for, if any.
 pub(crate) fn asked_level(command: &Command) -> Option<u32> {
     match command {

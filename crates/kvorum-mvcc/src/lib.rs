@@ -47,7 +47,7 @@ pub mod watch;
 
 pub use auth::{AuthChange, AuthState};
 pub use author::Author;
-pub use features::{FEATURE_LEVEL, IDEMPOTENCY_KEYS, SITES};
+pub use features::{API_TOKENS, FEATURE_LEVEL, IDEMPOTENCY_KEYS, SITES};
 pub use join_tokens::{JoinToken, JoinTokens};
 pub use keys::Metadata;
 pub use kvorum_model::history::TermMark;

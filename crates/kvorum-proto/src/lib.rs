@@ -33,6 +33,9 @@ pub const STANDBY_LEVEL: &str = "kvorum-standby-level";
 /// Every message and service as a `google.protobuf.FileDescriptorSet`, encoded.
 pub const DESCRIPTORS: &[u8] = include_bytes!("generated/descriptors.bin");
 
+/// Each API token begins with this, and no other kind of token does.
+pub const API_TOKEN_PREFIX: &str = "kvorum_";
+
 /// Generated code: etcd's names and comments, not ours.
 #[allow(missing_docs, clippy::all, clippy::unwrap_used, rustdoc::all)]
 pub mod mvccpb {

@@ -83,6 +83,7 @@ pub fn status_of(error: &Error) -> Status {
         ErrorKind::DataLoss => Code::DataLoss,
         ErrorKind::Denied => Code::PermissionDenied,
         ErrorKind::Unauthenticated => Code::Unauthenticated,
+        ErrorKind::Unavailable => Code::Unavailable,
     };
     match error {
         Error::SessionExpired => Reason::SessionExpired.refusal(code, error.to_string()),

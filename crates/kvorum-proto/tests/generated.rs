@@ -23,6 +23,7 @@ const FILES: &[&str] = &[
     "kvorum/v1/discovery.proto",
     "kvorum/v1/settings.proto",
     "kvorum/v1/site.proto",
+    "kvorum/v1/tokens.proto",
     "grpc/health/v1/health.proto",
 ];
 

@@ -59,6 +59,9 @@ fn described(command: &AuthCommand) -> String {
         AuthCommand::RoleRevokePermission { name, range } => {
             format!("revoke access to {} from role {name}", keys(range))
         }
+        AuthCommand::TokenCreate(token) => format!("create token {} of user {}", token.name, token.user),
+        AuthCommand::TokenRevoke { user, name } => format!("revoke token {name} of user {user}"),
+        AuthCommand::LogOut(_) => "log out".to_owned(),
     }
 }
 
@@ -110,7 +113,12 @@ impl AuthService {
         request: &Request<T>,
     ) -> Result<(Context, Arc<AuthState>, Option<pb::ResponseHeader>), Status> {
         let context = Context::of(request, &self.0.handle)?;
-        self.0.barrier(&context).await?;
+        // `AuthStatus` is open to callers with an invalid token, too. The other methods check the token afterwards.
+        let anonymous = Context {
+            token: None,
+            ..context.clone()
+        };
+        self.0.barrier(&anonymous).await?;
         let state = self.0.handle.state();
         let header = self.0.header(state.facts().revision);
         Ok((context, state.auth(), Some(header)))

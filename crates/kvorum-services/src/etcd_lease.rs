@@ -137,6 +137,7 @@ impl EtcdLease {
     ) -> Result<pb::LeaseTimeToLiveResponse, Status> {
         let context = Context::of(&request, &self.api.handle)?;
         let pb::LeaseTimeToLiveRequest { id, keys: with_keys } = request.into_inner();
+        self.api.confirm_api_token(&context).await?;
         self.api.require_user(&context).await?;
         let answer = self
             .api

@@ -28,6 +28,7 @@ mod settings;
 mod site;
 mod snapshot;
 pub mod table;
+mod tokens;
 mod upgrade;
 mod watch_encoding;
 mod watch_large;

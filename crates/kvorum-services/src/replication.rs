@@ -83,8 +83,14 @@ async fn obey(api: &MemberApi, context: &Context, order: Order) -> Result<(), St
     Ok(())
 }
 
-/// Fails unless this member can copy from the caller, as it must after a switch.
+/// Fails unless the caller has all accounts, and this member can copy from it, as it must after a switch.
 async fn rehearse(api: &MemberApi, caller: &SiteInfo) -> Result<(), Status> {
+    if caller.feature_level < kvorum_mvcc::API_TOKENS && api.handle.state().auth().api_tokens().len() > 0 {
+        return Err(Status::failed_precondition(format!(
+            "kvorum: the switchover would end all API tokens, because the standby has feature level {}; upgrade the standby first",
+            caller.feature_level
+        )));
+    }
     let id = caller.id;
     let question = Question {
         urls: caller.urls.clone(),

@@ -31,6 +31,7 @@ pub fn add_services(builder: RoutesBuilder, api: &MemberApi) -> RoutesBuilder {
         .service(follow(FollowService(api())).message_bytes_max(bytes_max))
         .service(crate::discovery::service(api()).message_bytes_max(bytes_max))
         .service(crate::settings::service(api()).message_bytes_max(bytes_max))
+        .service(crate::tokens::service(api()).message_bytes_max(bytes_max))
         .service(crate::site::service(api()).message_bytes_max(bytes_max))
         .service(crate::replication::service(api()).message_bytes_max(bytes_max))
         .service(crate::inspect::service(api()).message_bytes_max(bytes_max))

@@ -92,6 +92,7 @@ commands! {
         Auth(auth::AuthArgs) => auth::run,
         User(user::UserArgs) => user::run,
         Role(role::RoleArgs) => role::run,
+        Token(token::TokenArgs) => token::run,
         Cert(cert::CertArgs) => |args| cert::run(&args),
         Bench(kvorum_bench::BenchArgs) => kvorum_bench::run,
         Send(send::SendArgs) => send::run,

@@ -81,6 +81,7 @@ impl Audit {
             from,
             user: None,
             auth: Proof::None,
+            token_name: None,
             status_only: false,
             method: "kvorum recover",
             target: &record::Target::default(),

@@ -7,7 +7,7 @@ use std::fmt::Write as _;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use kvorum_model::{
-    Access, Alarm, AuthCommand, Command, CompareTarget, KeyRange, RequestOp, Setting, TxnRequest,
+    Access, Alarm, ApiToken, AuthCommand, Command, CompareTarget, KeyRange, RequestOp, Setting, TxnRequest,
 };
 use kvorum_replica::AdminRequest;
 use serde::Serialize;
@@ -29,6 +29,9 @@ pub enum Proof {
     None,
     /// The user was authenticated by a login token.
     Token,
+    /// The user was authenticated by an API token.
+    #[serde(rename = "api-token")]
+    ApiToken,
     /// The user was authenticated by the client's TLS certificate.
     Certificate,
 }
@@ -50,6 +53,8 @@ pub(super) struct Record<'a> {
     pub(super) from: &'a str,
     pub(super) user: Option<&'a str>,
     pub(super) auth: Proof,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) token_name: Option<&'a str>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) status_only: bool,
     pub(super) method: &'a str,
@@ -184,6 +189,9 @@ pub(super) struct Target {
     user: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     role: Option<String>,
+    /// The name of an API token.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    token_name: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     access: Option<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -358,7 +366,12 @@ impl Target {
 
     fn add_auth(&mut self, change: &AuthCommand) {
         match change {
-            AuthCommand::Enable | AuthCommand::Disable => {}
+            AuthCommand::Enable | AuthCommand::Disable | AuthCommand::LogOut(_) => {}
+            AuthCommand::TokenCreate(ApiToken { user, name, .. })
+            | AuthCommand::TokenRevoke { user, name } => {
+                self.add(Subject::User(user));
+                self.token_name = Some(text(name.as_bytes()));
+            }
             AuthCommand::Authenticate { user: name, .. }
             | AuthCommand::UserAdd { name, .. }
             | AuthCommand::UserDelete { name }

@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use http::{Extensions, Response, StatusCode};
-use kvorum_model::{Command, Error};
+use kvorum_model::{ApiToken, Command, Error};
 use kvorum_mvcc::Applied;
 use kvorum_proto::{OUTCOME, Outcome as Effect};
 use tonic::body::Body;
@@ -49,6 +49,8 @@ struct Entry {
 struct Notes {
     user: Option<String>,
     proof: Proof,
+    /// The name of the API token that the request presents.
+    api_token: Option<String>,
     is_status_only: bool,
     /// Whether the request lacks credentials although authentication is on.
     is_anonymous: bool,
@@ -99,6 +101,14 @@ impl RequestAudit {
         if let Some(entry) = &self.0 {
             let mut notes = entry.notes();
             (notes.user, notes.proof) = (Some(record::text(name.as_bytes())), proof);
+        }
+    }
+
+    /// Records the user and the name of the API token that the request presents.
+    pub(crate) fn api_token(&self, token: &ApiToken) {
+        if let Some(entry) = &self.0 {
+            self.user(&token.user, Proof::ApiToken);
+            entry.notes().api_token = Some(record::text(token.name.as_bytes()));
         }
     }
 
@@ -343,6 +353,7 @@ impl Entry {
             from: &self.client,
             user: notes.user.as_deref(),
             auth: notes.proof,
+            token_name: notes.api_token.as_deref(),
             status_only: notes.is_status_only,
             method: &self.method.name,
             target: &notes.target,

@@ -53,6 +53,8 @@ struct Table {
 struct Held {
     user: Arc<str>,
     expires: Instant,
+    /// Its place in the queue of its user.
+    queued: Instant,
     /// Only the member that served the login knows the client.
     claim: Option<Box<Claim>>,
 }
@@ -73,13 +75,25 @@ impl Table {
     /// its proper place instead.
     fn remove_first(&mut self, user: &Arc<str>) -> Option<Instant> {
         let (queued, token) = self.change_queue(user, ExpiryQueue::pop_first)?;
-        let expires = self.held[&token].expires;
+        let held = self.held.get_mut(&token).expect("each queued token is held");
+        let expires = held.expires;
         if expires > queued {
+            held.queued = expires;
             self.change_queue(user, |queue| queue.insert((expires, token)));
             return None;
         }
         self.held.remove(&token);
         Some(expires)
+    }
+
+    fn remove(&mut self, token: &[u8]) {
+        if let Some(held) = str::from_utf8(token)
+            .ok()
+            .and_then(|token| self.held.remove_entry(token))
+        {
+            let (token, Held { user, queued, .. }) = held;
+            self.change_queue(&user, |queue| queue.remove(&(queued, token)));
+        }
     }
 
     fn remove_user(&mut self, user: &str) {
@@ -111,6 +125,7 @@ impl Tokens {
                     let token = String::from_utf8(token.0.into());
                     self.grant(token.unwrap_or_default(), &user, Instant::now());
                 }
+                AuthChange::TokenEnds(token) => self.lock().remove(&token.0),
                 AuthChange::UserTokensEnd(user) => self.lock().remove_user(&user),
                 AuthChange::AllTokensEnd => self.clear(),
                 AuthChange::PermissionsAfter(_) => {}
@@ -140,6 +155,7 @@ impl Tokens {
         let held = Held {
             user: user.into(),
             expires: now + self.0.ttl,
+            queued: now + self.0.ttl,
             claim: None,
         };
         table.change_queue(&held.user, |queue| queue.insert((held.expires, token.clone())));
@@ -239,6 +255,21 @@ mod tests {
         assert_eq!(known(), [false, true, false]);
         tokens.note(vec![AuthChange::AllTokensEnd]);
         assert_eq!(known(), [false, false, false]);
+    }
+
+    #[test]
+    fn a_logout_leaves_nothing_of_its_token() {
+        let tokens = Tokens::new(Duration::from_secs(300));
+        let start = Instant::now();
+        tokens.grant("a.1".to_owned(), "me", start);
+        // This moves the token within its queue.
+        tokens.user_at("a.1", start + Duration::from_secs(200));
+        tokens.expire_some(start + Duration::from_secs(300));
+
+        let ends = || AuthChange::TokenEnds(Secret("a.1".into()));
+        tokens.note(vec![ends(), ends()]);
+        let table = tokens.lock();
+        assert!(table.held.is_empty() && table.queues.is_empty() && table.by_count.is_empty());
     }
 
     #[test]

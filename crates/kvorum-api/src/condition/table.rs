@@ -368,6 +368,16 @@ conditions! {
         command: "kvorum top",
         ..warning("client-leak")
     },
+    /// An API token expires soon, or has just expired.
+    TokenExpiry => Row {
+        alert: Some("KvorumTokenExpires"),
+        scope: Scope::Cluster,
+        problem: "An API token is about to expire, or has expired.",
+        cause: "The cluster reports: {details}.",
+        advice: "Create another token for its user, give it to the application, and revoke the old one.",
+        command: "kvorum token list",
+        ..warning("token-expiry")
+    },
     /// It keeps a directory with data that its cluster may lack.
     SetAside => Row {
         alert: None,

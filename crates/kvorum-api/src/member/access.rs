@@ -18,6 +18,7 @@
 
 pub mod admission;
 pub mod answers;
+mod api_tokens;
 pub mod entries;
 pub mod inspection;
 mod lease_reads;
@@ -40,6 +41,7 @@ use self::answers::Answer;
 use self::list::List;
 use crate::activity::trace;
 use crate::audit::{Proof, Subject};
+use crate::auth::api_tokens::valid;
 use crate::auth::jwt::Jwt;
 use crate::context::Context;
 use crate::errors::{Cause, RequestError};
@@ -74,6 +76,9 @@ impl MemberApi {
                 auth_revision: auth.revision(),
             }));
         };
+        if let Some(hash) = context.api_token() {
+            return self.caller_by_api_token(context, hash).await;
+        }
         if let Some(jwt) = &self.jwt {
             return self.caller_by_jwt(context, jwt, token).await;
         }
@@ -98,7 +103,7 @@ impl MemberApi {
         }))
     }
 
-    /// Waits for a read barrier if the caller's token may come from a login that this member has not applied yet.
+    /// Waits for a read barrier if the caller's token may come from a login or creation that this member has not applied yet.
     pub async fn catch_up_with_login(&self, context: &Context) -> Result<(), RequestError> {
         let is_ahead = |token: &str| {
             self.jwt.is_none()
@@ -110,7 +115,23 @@ impl MemberApi {
         if context.token.as_deref().is_some_and(is_ahead) {
             self.barrier(context).await?;
         }
+        if self.lacks_api_token(context) {
+            // An unknown token is refused by the check that follows.
+            let caught_up = self.await_acknowledged_writes(context).await;
+            caught_up.or_else(|error| error.refusal().map(drop).ok_or(error.clone()))?;
+        }
         Ok(())
+    }
+
+    /// The user that the request names by this member's present state. It is for the text of a refusal, and permits nothing.
+    pub fn named_user(&self, context: &Context) -> Option<String> {
+        let user = match (context.api_token(), context.token.as_deref(), &self.jwt) {
+            (Some(hash), ..) => return Some(valid(&self.handle.state().auth(), hash)?.user.clone()),
+            (None, Some(token), Some(jwt)) => return Some(jwt.caller(token).ok()?.user),
+            (None, Some(token), None) => self.handle.tokens().user(token),
+            (None, None, _) => context.certified.clone(),
+        };
+        user.as_deref().map(str::to_owned)
     }
 
     async fn caller_by_jwt(
@@ -185,8 +206,9 @@ impl MemberApi {
     /// Refuses callers that are not administrators. `subject` is recorded in the audit log.
     ///
     /// This member may not have applied a newly granted role yet, so it catches up before it refuses. Without a leader
-    /// it refuses at once, because many of these requests are for use during an outage.
+    /// it refuses at once, because many of these requests are for use during an outage. An API token needs a leader.
     pub async fn require_admin(&self, context: &Context, subject: Subject<'_>) -> Result<(), Status> {
+        self.confirm_api_token(context).await?;
         if self.check(context, AuthState::check_admin).await.is_err() && self.handle.leader() != 0 {
             let _ = self.barrier(context).await;
         }
@@ -369,6 +391,7 @@ impl MemberApi {
         let Passed(caller) = self.permit(context, Subject::Range(&range), check).await?;
         Ok(MayWatch {
             caller: caller.or_else(|| caller_once_enabled(context)),
+            api_token: context.api_token().copied(),
             checked,
         })
     }
@@ -378,6 +401,7 @@ impl MemberApi {
     pub fn refused_anyway(&self, request: &WatchRequest) -> Option<MayWatch> {
         (request.start_revision < 0).then(|| MayWatch {
             caller: None,
+            api_token: None,
             checked: Arc::downgrade(&self.handle.state().auth()),
         })
     }
@@ -422,6 +446,7 @@ impl MemberApi {
 
     /// Checks whether the caller may renew a lease. The caller needs write permission for each key of the lease.
     pub async fn may_renew(&self, context: &Context, id: i64) -> Result<(), Status> {
+        self.confirm_api_token(context).await?;
         let subject = Subject::Lease(id);
         let caller = self.named_caller(context, subject).await?;
         let auth = self.handle.state().auth();

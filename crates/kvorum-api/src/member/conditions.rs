@@ -7,7 +7,9 @@ use kvorum_mvcc::follow::Phase;
 use kvorum_options::Quota;
 use kvorum_proto::kvorum::v1::SiteRole;
 
+use crate::activity::now_ms;
 use crate::audit::Audit;
+use crate::auth::api_tokens::expiry_warning;
 use crate::condition::{Check, Condition, Occasion, Present, Scope};
 use crate::member::MemberApi;
 use crate::member::site::{last_contact, writer_name};
@@ -91,6 +93,8 @@ impl Conditions {
                 self.audit.refuses(),
                 "audited requests are refused until it can be written",
             ),
+
+            Condition::TokenExpiry => expiry_warning(handle.state().auth().api_tokens(), now_ms()),
 
             Condition::StandbyStopped | Condition::SiteStopped => {
                 handle.state().following().and_then(|following| {

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use kvorum_model::limits::SESSIONS_MAX;
+use kvorum_model::limits::{API_TOKENS_MAX, SESSIONS_MAX};
 
 use crate::activity::{SAMPLE_INTERVAL, trace};
 use crate::auth::tokens::TOKENS_MAX;
@@ -92,6 +92,12 @@ impl MemberApi {
                 used: self.handle.tokens().count() as u64,
                 max: TOKENS_MAX as u64,
                 largest: largest(Resource::Tokens),
+            },
+            Usage {
+                name: "api-tokens",
+                used: self.handle.state().auth().api_tokens().len() as u64,
+                max: API_TOKENS_MAX as u64,
+                largest: None,
             },
             Usage {
                 name: "sessions",

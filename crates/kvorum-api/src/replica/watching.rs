@@ -8,7 +8,7 @@
 //! - Batches count in a [`Budget`] until they are sent. While it is overdrawn, large events wait, and streams whose
 //!   clients do not read are ended.
 //! - A stream whose client has closed its sending side ends when it has no watcher and all its answers have left.
-//! - A watcher ends when its user may no longer read its range ([`permissions`]).
+//! - A watcher ends when its user may no longer read its range, or its API token ends ([`permissions`]).
 
 mod permissions;
 
@@ -18,7 +18,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use kvorum_model::{Caller, Error, Event, Revision};
+use kvorum_model::{Caller, Error, Event, Revision, TokenHash};
 use kvorum_mvcc::watch::{
     CatchUpBudget, Hub, HubOptions, LargeRevision, Previous, StreamId, WatchOutput, WatchRequest,
 };
@@ -107,7 +107,7 @@ struct FlowControl {
     /// Set before the hub closes a stream that has nothing more to send.
     is_complete: AtomicBool,
     /// Set before the hub closes a stream whose watchers have all lost their permission.
-    is_denied: AtomicBool,
+    denial: OnceLock<Error>,
 }
 
 #[derive(Debug, Default)]
@@ -286,7 +286,7 @@ impl WatchHandle {
             wants_ready: AtomicBool::new(false),
             requests: Semaphore::new(STREAM_REQUESTS_MAX),
             is_complete: AtomicBool::new(false),
-            is_denied: AtomicBool::new(false),
+            denial: OnceLock::new(),
         };
         let flow_control = Arc::new(flow_control);
         self.0.request(
@@ -404,9 +404,9 @@ impl StreamAnswers {
 
     /// The error of a stream that the hub has ended, unless it [is complete](Self::is_complete).
     pub fn failure(&self) -> Status {
-        match self.flow_control.is_denied.load(Ordering::Acquire) {
-            true => status_of(&Error::PermissionDenied),
-            false => crate::errors::Cause::Stopped.of_read().into(),
+        match self.flow_control.denial.get() {
+            Some(denial) => status_of(denial),
+            None => crate::errors::Cause::Stopped.of_read().into(),
         }
     }
 
@@ -449,6 +449,7 @@ struct Outlet {
     client: Arc<str>,
     /// The user of all watchers, if there is one.
     caller: Option<Caller>,
+    api_token: Option<TokenHash>,
     account: Arc<OpenStream>,
     is_half_closed: bool,
     /// Since when answers have waited for the client without a break, and the hub's revision then.
@@ -475,6 +476,8 @@ pub struct WatchDriver<S: Store> {
     is_overdrawn: bool,
     watchers: usize,
     notifications: BTreeSet<(Instant, u64)>,
+    /// No stream's API token expires before this Unix time, in ms.
+    first_expiry_ms: Option<u64>,
     progress_interval: Duration,
     metrics: Arc<Metrics>,
 }
@@ -501,6 +504,7 @@ pub fn watch_hub<S: Store>(
         is_overdrawn: false,
         watchers: 0,
         notifications: BTreeSet::new(),
+        first_expiry_ms: None,
         progress_interval,
         metrics,
     };
@@ -520,6 +524,7 @@ impl<S: Store> WatchDriver<S> {
             if queue.stopped {
                 return Ok(());
             }
+            self.end_expired();
             // Most clients have read their last batch by now. The others report when they have.
             self.note_memory(true);
             if let Some(revision) = queue.reset_to.take() {
@@ -603,6 +608,7 @@ impl<S: Store> WatchDriver<S> {
             } else {
                 Duration::from_secs(3600)
             };
+            let longest = longest.min(self.until_first_expiry());
             let wait = next.map_or(longest, |next| next.min(longest));
             let (woken, timeout) = self
                 .shared
@@ -646,6 +652,7 @@ impl<S: Store> WatchDriver<S> {
                     notify_at: None,
                     client,
                     caller: None,
+                    api_token: None,
                     account,
                     is_half_closed: false,
                     stuck: None,

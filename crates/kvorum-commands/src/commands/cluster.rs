@@ -115,7 +115,7 @@ async fn permit(
 ) -> Result<Serving, Failure> {
     // There are no users before there is a cluster.
     let mut identity = args.identity()?;
-    identity.credentials = None;
+    (identity.credentials, identity.token) = (None, None);
     let endpoints = args.client(TIMEOUT)?.endpoints();
     let mut has_waited = false;
     let attempt = async || {

@@ -80,6 +80,9 @@ struct AddArgs {
     /// Read the password from standard input, and save it as plain text
     #[arg(long, requires = "user")]
     save_password: bool,
+    /// File with an API token to authenticate with. Each command reads it anew
+    #[arg(long, value_name = "FILE", conflicts_with = "user")]
+    token_file: Option<PathBuf>,
     /// CA certificates that verify the members' certificates [default: the system's]
     #[arg(long, value_name = "FILE")]
     cacert: Option<PathBuf>,
@@ -170,8 +173,10 @@ impl AddArgs {
             key_file: path("--key", &self.key)?,
             insecure_skip_verify: self.insecure_skip_tls_verify,
         };
+        let token_file = path("--token-file", &self.token_file)?;
         let identity = Identity {
             credentials: None,
+            token: token_file.as_deref().map(kvorum_cli::token::read).transpose()?,
             tls,
         };
         identity.client(endpoints.clone(), TIMEOUT)?;
@@ -180,6 +185,7 @@ impl AddArgs {
             endpoints,
             user: self.user.as_ref().map(|user| user.name().to_owned()),
             password: with_password.map(UserArg::password).transpose()?,
+            token_file,
             cacert: identity.tls.ca_file,
             cert: identity.tls.cert_file,
             key: identity.tls.key_file,
@@ -286,6 +292,7 @@ fn list(format: Format) -> Result<(), Failure> {
                     "endpoints": context.endpoints,
                     "user": context.user,
                     "has_password": context.password.is_some(),
+                    "token_file": context.token_file,
                     "cacert": context.cacert,
                     "cert": context.cert,
                     "key": context.key,
@@ -324,6 +331,7 @@ fn row(name: &str, context: &Context, is_in_use: bool) -> Vec<String> {
         match (&context.user, &context.password) {
             (Some(user), Some(_)) => format!("{user} (password saved)"),
             (Some(user), None) => user.clone(),
+            (None, _) if context.token_file.is_some() => "(token)".to_owned(),
             (None, _) => "-".to_owned(),
         },
         match context.insecure_skip_tls_verify {

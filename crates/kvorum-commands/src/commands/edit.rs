@@ -11,7 +11,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use clap::Args;
-use kvorum_cli::child::{self, CREDENTIALS_VARIABLE};
+use kvorum_cli::child::{self, CREDENTIALS_VARIABLES};
 use kvorum_cli::escape::{self, KeySyntax};
 use kvorum_cli::failure::{self, Failure};
 use kvorum_cli::help::example;
@@ -163,7 +163,9 @@ async fn run_editor(file: &Path) -> Result<(), Failure> {
     script.push(" \"$1\"");
     let mut command = Command::new("sh");
     command.arg("-c").arg(script).arg("sh").arg(file);
-    command.env_remove(CREDENTIALS_VARIABLE);
+    for name in CREDENTIALS_VARIABLES {
+        command.env_remove(name);
+    }
 
     let status = command.status().await;
     let status = status.map_err(|error| child::cannot_run(command.as_std(), &error))?;

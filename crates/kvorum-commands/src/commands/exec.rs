@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
-use kvorum_cli::child::{self, CREDENTIALS_VARIABLE};
+use kvorum_cli::child::{self, CREDENTIALS_VARIABLES};
 use kvorum_cli::escape::KeySyntax;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
@@ -28,7 +28,7 @@ use crate::{ClientArgs, TIMEOUT, bytes, run_client};
 
 const AFTER_HELP: &str = "\
 The name of a variable is the key without the prefix, in upper case, with `_` for all but letters and digits: app/db/host \
-becomes DB_HOST. All values are from one revision. The program does not inherit KVORUM_USER. Exits with the exit code of \
+becomes DB_HOST. All values are from one revision. The program does not inherit KVORUM_USER or a token. Exits with the exit code of \
 COMMAND, or with 3 if no prefix has keys.";
 
 /// Attempts to read all prefixes at one revision, if compactions interfere.
@@ -139,7 +139,7 @@ async fn read_once(client: &Client, prefixes: &[Bytes]) -> Result<Vec<Layer>, Er
 }
 
 fn program(words: &[OsString], variables: &Variables) -> Program {
-    let mut changes = vec![(CREDENTIALS_VARIABLE.to_owned(), None)];
+    let mut changes = Vec::from(CREDENTIALS_VARIABLES.map(|name| (name.to_owned(), None)));
     for (name, value) in variables {
         changes.push((name.clone(), Some(OsStr::from_bytes(value).to_owned())));
     }

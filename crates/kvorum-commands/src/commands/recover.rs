@@ -75,6 +75,8 @@ pub struct RecoverArgs {
     /// User with the role root. Needed only if the cluster has a leader and authentication, but no mTLS between its members
     #[arg(long, env = "KVORUM_USER", hide_env_values = true, value_name = "NAME[:PASSWORD]", value_parser = parse_user)]
     user: Option<UserArg>,
+    #[command(flatten)]
+    token: kvorum_cli::token::TokenArgs,
 }
 
 /// Runs `recover`.
@@ -133,7 +135,9 @@ impl Operator for Terminal {
     fn authorize(&mut self, client_urls: Vec<String>) -> Result<(), String> {
         let proved = block_on(async {
             let mut identity = self.member.identity();
-            identity.credentials = self.args.user.as_ref().map(UserArg::credentials).transpose()?;
+            identity.token = self.args.token.token(self.args.user.as_ref())?;
+            let user = self.args.user.as_ref().filter(|_| identity.token.is_none());
+            identity.credentials = user.map(UserArg::credentials).transpose()?;
             // Only the role root may list the users.
             identity
                 .client(client_urls, TIMEOUT)?

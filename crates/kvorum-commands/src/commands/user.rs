@@ -137,6 +137,8 @@ pub(crate) async fn execute(args: UserArgs) -> Result<(), Failure> {
                     "warning: this server silently drops the password of a user that was added without one; test the login"
                 ),
             }
+            // Afterwards the caller may be unable to log in, if the password is its own.
+            super::token::report_lasting(&client, name.name()).await;
             client.user_change_password(request).await?.header
         }
         UserAction::Get { name, .. } => {

@@ -96,6 +96,7 @@ pub(super) const TABLE: &[(&str, &str, Endpoint)] = &[
     ("POST", "/v1/locks/{name}", Endpoint::V1(Route::Lock)),
     ("DELETE", "/v1/locks/{name}", Endpoint::V1(Route::Unlock)),
     ("POST", "/v1/login", Endpoint::V1(Route::Login)),
+    ("POST", "/v1/logout", Endpoint::V1(Route::Logout)),
     ("GET", "/kv/{key}", Endpoint::KvGet),
     ("DELETE", "/kv/{key}", Endpoint::KvDelete),
     ("POST", "/kv", Endpoint::KvSet),

@@ -64,7 +64,8 @@ const KINDS: [(Kind, u16, &str); 20] = [
 /// The seconds after which a new idempotency key may find room. Keys expire as fast as they have come.
 const NO_NEW_KEYS_PAUSE: HeaderValue = HeaderValue::from_static("5");
 
-const LOG_IN: &str = "get a token from POST /v1/login, and send it as `Authorization: Bearer TOKEN`";
+const LOG_IN: &str =
+    "send `Authorization: Bearer TOKEN` with a valid API token, or a new one from POST /v1/login";
 const NEW_LEASE: &str = "the lease has expired or was revoked, so grant a new one";
 const OTHER_MEMBER: &str = "try again, preferably at another member";
 const SMALLER: &str = "send less data, or raise --request-bytes-max (with etcd's flags: --max-request-bytes)";
@@ -136,6 +137,15 @@ impl Failure {
     pub(super) fn of_condition(self, at: usize) -> Failure {
         Failure {
             condition: Some(at),
+            ..self
+        }
+    }
+
+    /// The same failure with another kind and text. Its outcome stays.
+    pub(super) fn reworded(self, kind: Kind, message: String) -> Failure {
+        Failure {
+            kind,
+            message,
             ..self
         }
     }

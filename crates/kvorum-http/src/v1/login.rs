@@ -1,7 +1,8 @@
-//! Exchanges a user's password for a token.
+//! Exchanges a user's password for a token, and ends that token.
 
 use http::StatusCode;
 use kvorum_proto::etcdserverpb::{AuthenticateRequest, AuthenticateResponse};
+use kvorum_proto::kvorum::v1::{LogoutRequest, LogoutResponse};
 use serde::Deserialize;
 use serde_json::json;
 
@@ -24,4 +25,9 @@ pub(super) async fn log_in(call: &Call<'_>, body: &[u8]) -> Answer {
     let request = AuthenticateRequest { name: user, password };
     let login: AuthenticateResponse = call.grpc("/etcdserverpb.Auth/Authenticate", request).await?;
     Ok(json_response(StatusCode::OK, &json!({ "token": login.token })))
+}
+
+pub(super) async fn log_out(call: &Call<'_>) -> Answer {
+    let LogoutResponse {} = call.grpc("/kvorum.v1.Tokens/Logout", LogoutRequest {}).await?;
+    Ok(json_response(StatusCode::OK, &json!({})))
 }

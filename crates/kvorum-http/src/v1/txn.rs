@@ -1,7 +1,7 @@
 //! Transactions: gets, puts and deletions that take effect together, if all conditions hold.
 
 mod gets;
-mod request;
+pub(super) mod request;
 
 use bytes::Bytes;
 use kvorum_api::audit::RequestAudit;

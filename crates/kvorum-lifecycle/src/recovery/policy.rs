@@ -57,6 +57,20 @@ impl Policy {
             && self.users == other.users
             && self.roles == other.roles
             && self.passwords == other.passwords
+            && self.accounts.api_tokens == other.accounts.api_tokens
+    }
+
+    /// Names the API tokens that `other` lacks.
+    pub(crate) fn tokens_beyond(&self, other: &Policy) -> Vec<String> {
+        let known: BTreeSet<_> = other.accounts.api_tokens.iter().map(|token| token.hash).collect();
+        let tokens = self
+            .accounts
+            .api_tokens
+            .iter()
+            .filter(|token| !known.contains(&token.hash));
+        let names =
+            tokens.map(|token| format!("{} of {}", token.name.escape_debug(), token.user.escape_debug()));
+        Vec::from_iter(names.collect::<BTreeSet<_>>())
     }
 
     /// Whether no user or role has ever existed, as after a bootstrap.

@@ -3,7 +3,7 @@
 use super::DecodeError;
 use super::primitive::{Reader, Sink};
 use super::request::{key_range, read_key_range};
-use crate::auth::{Access, AuthCommand, Permission, Secret};
+use crate::auth::{Access, ApiToken, AuthCommand, Permission, Secret, TokenHash};
 
 const ENABLE: u8 = 1;
 const DISABLE: u8 = 2;
@@ -17,6 +17,9 @@ const ROLE_ADD: u8 = 9;
 const ROLE_DELETE: u8 = 10;
 const ROLE_GRANT_PERMISSION: u8 = 11;
 const ROLE_REVOKE_PERMISSION: u8 = 12;
+const TOKEN_CREATE: u8 = 13;
+const TOKEN_REVOKE: u8 = 14;
+const LOG_OUT: u8 = 15;
 
 fn texts(out: &mut impl Sink, tag: u8, texts: &[&str]) {
     out.u8(tag);
@@ -64,11 +67,22 @@ pub(super) fn command(out: &mut impl Sink, command: &AuthCommand) {
             texts(out, ROLE_REVOKE_PERMISSION, &[name]);
             key_range(out, range);
         }
+        AuthCommand::TokenCreate(token) => {
+            texts(out, TOKEN_CREATE, &[&token.user, &token.name]);
+            out.bytes(&token.hash.0);
+            out.u64(token.created_ms);
+            out.u64(token.expires_ms);
+        }
+        AuthCommand::TokenRevoke { user, name } => texts(out, TOKEN_REVOKE, &[user, name]),
+        AuthCommand::LogOut(token) => {
+            out.u8(LOG_OUT);
+            out.bytes(&token.0);
+        }
     }
 }
 
 pub(super) fn read_command(reader: &mut Reader) -> Result<AuthCommand, DecodeError> {
-    let (user, role) = ("a user's name", "a role's name");
+    let (user, role, token) = ("a user's name", "a role's name", "a token's name");
     let secret = |reader: &mut Reader| Ok(Secret(reader.bytes("a secret")?));
     Ok(match reader.u8("the auth command")? {
         ENABLE => AuthCommand::Enable,
@@ -112,6 +126,18 @@ pub(super) fn read_command(reader: &mut Reader) -> Result<AuthCommand, DecodeErr
             name: reader.string(role)?,
             range: read_key_range(reader)?,
         },
+        TOKEN_CREATE => AuthCommand::TokenCreate(ApiToken {
+            user: reader.string(user)?,
+            name: reader.string(token)?,
+            hash: read_token_hash(reader)?,
+            created_ms: reader.u64("a time")?,
+            expires_ms: reader.u64("a time")?,
+        }),
+        TOKEN_REVOKE => AuthCommand::TokenRevoke {
+            user: reader.string(user)?,
+            name: reader.string(token)?,
+        },
+        LOG_OUT => AuthCommand::LogOut(secret(reader)?),
         0 => return Err(reader.malformed("auth command 0")),
         tag => {
             return Err(DecodeError::Newer {
@@ -120,6 +146,12 @@ pub(super) fn read_command(reader: &mut Reader) -> Result<AuthCommand, DecodeErr
             });
         }
     })
+}
+
+fn read_token_hash(reader: &mut Reader) -> Result<TokenHash, DecodeError> {
+    let bytes = reader.bytes("a token's hash")?;
+    let hash = bytes[..].try_into().map(TokenHash);
+    hash.map_err(|_| reader.malformed("the length of a token's hash"))
 }
 
 fn permission(out: &mut impl Sink, permission: &Permission) {

@@ -225,7 +225,7 @@ const NAME_TOO_LARGE: u8 = 34;
 const READS_COMPACTED: u8 = 63;
 
 /// The numbers of the errors that carry nothing. Never reused.
-const ERRORS: [(u8, Error); 42] = [
+const ERRORS: [(u8, Error); 46] = [
     (1, Error::EmptyKey),
     (3, Error::KeyNotFound),
     (4, Error::ValueProvided),
@@ -265,6 +265,10 @@ const ERRORS: [(u8, Error); 42] = [
     (47, Error::AuthNotEnabled),
     (48, Error::PermissionDenied),
     (49, Error::InvalidToken),
+    (50, Error::TokenExists),
+    (51, Error::TokenNotFound),
+    (52, Error::TooManyTokens),
+    (53, Error::TokenUnconfirmed),
     (60, Error::IdempotencyKeyReused),
     (61, Error::TooManyIdempotencyKeys),
     (62, Error::IdempotencyKeysMissing),

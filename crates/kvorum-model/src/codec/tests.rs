@@ -3,7 +3,7 @@
 use kvorum_testkit::Random;
 
 use super::*;
-use crate::auth::{Access, AuthCommand, Caller, Permission, Secret};
+use crate::auth::{Access, ApiToken, AuthCommand, Caller, Permission, Secret, TokenHash};
 use crate::command::{Alarm, LeaseProof, LeaseRemainder, MemberRecord};
 use crate::setting::Setting;
 use crate::types::*;
@@ -211,7 +211,7 @@ impl Rng {
     fn auth(&mut self) -> AuthCommand {
         let (name, role) = (self.text(), self.text());
         let secret = Secret(self.bytes());
-        match self.below(12) {
+        match self.below(15) {
             0 => AuthCommand::Enable,
             1 => AuthCommand::Disable,
             2 => AuthCommand::Authenticate {
@@ -240,6 +240,18 @@ impl Rng {
                     range: self.key_range(),
                 },
             },
+            11 => AuthCommand::TokenCreate(ApiToken {
+                hash: TokenHash([self.below(256) as u8; 32]),
+                user: name,
+                name: role,
+                created_ms: self.number() as u64,
+                expires_ms: self.number() as u64,
+            }),
+            12 => AuthCommand::TokenRevoke {
+                user: name,
+                name: role,
+            },
+            13 => AuthCommand::LogOut(secret),
             _ => AuthCommand::RoleRevokePermission {
                 name,
                 range: self.key_range(),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use kvorum_model::{Access, Permission, ROOT_ROLE};
 use kvorum_store::StoreError;
 
-use super::{AuthChange, AuthState, ROLE, USER, User, Write, name_key, role_record, user_record};
+use super::{ApiTokens, AuthChange, AuthState, ROLE, USER, User, Write, name_key, role_record, user_record};
 use crate::exchange::{Account, Accounts};
 use crate::follow::codec::{put_accounts, read_accounts};
 use crate::records::Fields;
@@ -30,7 +30,7 @@ impl Accounts {
 }
 
 impl AuthState {
-    /// All users and roles, with the hashes of the passwords.
+    /// All users, roles and API tokens, with the hashes of the passwords and tokens.
     pub fn accounts(&self) -> Accounts {
         let users = self.users.iter().map(|(name, user)| Account {
             name: name.clone(),
@@ -43,6 +43,7 @@ impl AuthState {
             revision: self.revision,
             users: users.collect(),
             roles: roles.map(|(name, all)| (name.clone(), all.to_vec())).collect(),
+            api_tokens: self.api_tokens().cloned().collect(),
         }
     }
 
@@ -69,6 +70,8 @@ impl AuthState {
             };
             state.users.insert(account.name.clone(), Arc::new(user));
         }
+        let tokens = accounts.api_tokens.iter().cloned();
+        state.api_tokens = ApiTokens::of(tokens.filter(|token| state.users.contains_key(&token.user)));
         state
     }
 
@@ -81,7 +84,10 @@ impl AuthState {
     pub(crate) fn writes(&self) -> impl Iterator<Item = Write> {
         let users = self.users.iter().map(|(name, user)| user_record(name, user));
         let roles = self.roles.iter().map(|(name, all)| role_record(name, all));
-        users.chain(roles).chain([self.record()])
+        users
+            .chain(roles)
+            .chain(self.api_tokens.writes())
+            .chain([self.record()])
     }
 
     /// The state for `accounts`, which takes the place of this one.
@@ -91,7 +97,8 @@ impl AuthState {
         writes: &mut Vec<Write>,
         changes: &mut Vec<AuthChange>,
     ) -> AuthState {
-        let new = AuthState::of(accounts);
+        let mut new = AuthState::of(accounts);
+        new.api_tokens.succeed(&self.api_tokens, new.revision, writes);
         for (name, old) in &self.users {
             let user = new.users.get(name);
             writes.extend(user.is_none().then(|| (name_key(USER, name), None)));

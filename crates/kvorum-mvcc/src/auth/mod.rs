@@ -14,6 +14,7 @@
 //! user has exists, but for `root`; permissions of a role ascend by key, and no two are for one range.
 
 mod accounts;
+pub(crate) mod api_tokens;
 mod grants;
 mod keyless;
 #[cfg(test)]
@@ -32,6 +33,7 @@ use kvorum_store::{StoreError, View};
 use crate::inspect::Scope;
 use crate::layout::{AUTH, corrupt};
 use crate::records::{Fields, prefixed, put_bytes, put_count};
+use api_tokens::ApiTokens;
 use grants::Grants;
 
 const STATE_KEY: Bytes = Bytes::from_static(&[AUTH, b's']);
@@ -50,6 +52,8 @@ pub enum AuthChange {
         /// Who.
         user: String,
     },
+    /// Somebody logged out.
+    TokenEnds(Secret),
     /// A user went, or has another password.
     UserTokensEnd(String),
     /// Authentication was turned off.
@@ -92,6 +96,7 @@ pub struct AuthState {
     revision: u64,
     users: BTreeMap<String, Arc<User>>,
     roles: BTreeMap<String, Arc<Vec<Permission>>>,
+    api_tokens: ApiTokens,
 }
 
 impl Default for AuthState {
@@ -101,6 +106,7 @@ impl Default for AuthState {
             revision: 1,
             users: BTreeMap::new(),
             roles: BTreeMap::new(),
+            api_tokens: ApiTokens::default(),
         }
     }
 }
@@ -112,7 +118,7 @@ impl AuthState {
         self.enabled
     }
 
-    /// Grows with each change of users, roles and permissions; 1 before the first.
+    /// Grows with each change of users, roles, permissions and API tokens; 1 before the first.
     pub fn revision(&self) -> u64 {
         self.revision
     }
@@ -254,6 +260,7 @@ impl AuthState {
         if !self.enabled {
             return Ok(());
         }
+        self.api_tokens.check_current(caller)?;
         match command {
             Command::Put(put) => self.check_put(caller, put, &lease_keys),
             Command::DeleteRange(delete) => {
@@ -271,6 +278,7 @@ impl AuthState {
             }
             // What `password` says of the user is asked when it is applied.
             Command::Auth(AuthCommand::Authenticate { .. }) => Ok(()),
+            Command::Auth(AuthCommand::LogOut(_)) => Ok(self.check_known(caller)?),
             Command::Auth(_) => Ok(self.check_admin(caller)?),
             Command::Register => Ok(()),
             _ if caller.is_some() => Ok(self.check_admin(caller)?),
@@ -424,6 +432,9 @@ impl AuthState {
             RoleDelete { name } => self.delete_role(&name, writes)?,
             RoleGrantPermission { name, permission } => self.grant_permission(&name, permission, writes)?,
             RoleRevokePermission { name, range } => self.revoke_permission(&name, &range, writes)?,
+            TokenCreate(token) => self.create_token(token, writes)?,
+            TokenRevoke { user, name } => self.revoke_token(&user, &name, writes)?,
+            LogOut(token) => changes.push(AuthChange::TokenEnds(token)),
         }
         Ok(Reply::Done)
     }
@@ -504,6 +515,8 @@ impl AuthState {
         self.users.remove(name).ok_or(Error::UserNotFound)?;
         writes.push((name_key(USER, name), None));
         self.next_revision(writes);
+        self.api_tokens
+            .remove(&|token| token.user == name, self.revision, writes);
         Ok(())
     }
 
@@ -675,6 +688,7 @@ impl AuthState {
             auth.users
                 .insert(name_of(&key)?, Arc::new(User { grants, ..user }));
         }
+        auth.api_tokens = ApiTokens::load(view)?;
         Ok(auth)
     }
 }

@@ -472,6 +472,7 @@ fn permission_without_a_key_permits_no_request_but_entries_apply_as_released() {
         revision: 1,
         users: vec![Account::new("u".into(), None, vec!["r".into()])],
         roles: vec![("r".into(), vec![keyless.clone()])],
+        api_tokens: Vec::new(),
     });
     assert_eq!(state.keyless_permission(), Some(("r", &keyless.range)));
     let caller = Caller {

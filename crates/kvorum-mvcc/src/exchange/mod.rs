@@ -67,6 +67,8 @@ pub struct Accounts {
     pub users: Vec<Account>,
     /// The roles with their permissions, in the order of their names.
     pub roles: Vec<(String, Vec<Permission>)>,
+    /// The API tokens, in the order of their hashes. etcd's formats have none.
+    pub api_tokens: Vec<kvorum_model::ApiToken>,
 }
 
 /// One user.

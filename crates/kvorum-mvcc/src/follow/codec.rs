@@ -5,6 +5,7 @@ use kvorum_model::{Event, EventKind, KeyValue, Secret};
 use kvorum_store::StoreError;
 
 use super::{Completion, Contact, Following, Phase, Proof, Provenance, SiteStep, Step};
+use crate::auth::api_tokens::{put_token, read_token};
 use crate::auth::{put_permissions, read_permissions};
 use crate::exchange::{Account, Accounts};
 use crate::layout::corrupt;
@@ -30,6 +31,9 @@ const COMPLETE: u8 = 14;
 const STAGE: u8 = 15;
 const INSTALL: u8 = 16;
 const HANDOVER: u8 = 21;
+/// The flags of accounts.
+const IS_ENABLED: u8 = 1;
+const HAS_TOKENS: u8 = 2;
 /// In the order of their numbers.
 const PHASES: [Phase; 4] = [
     Phase::Following,
@@ -338,7 +342,8 @@ pub(crate) fn read_event(fields: &mut Fields<'_>) -> Result<Event, StoreError> {
 }
 
 pub(crate) fn put_accounts(out: &mut Vec<u8>, accounts: &Accounts) {
-    out.push(u8::from(accounts.is_enabled));
+    let has_tokens = !accounts.api_tokens.is_empty();
+    out.push((u8::from(accounts.is_enabled) * IS_ENABLED) | (u8::from(has_tokens) * HAS_TOKENS));
     out.put_u64_le(accounts.revision);
     put_list(out, &accounts.users, |out, user| {
         put_bytes(out, user.name.as_bytes());
@@ -349,11 +354,15 @@ pub(crate) fn put_accounts(out: &mut Vec<u8>, accounts: &Accounts) {
         put_bytes(out, name.as_bytes());
         put_permissions(out, permissions);
     });
+    if has_tokens {
+        put_list(out, &accounts.api_tokens, put_token);
+    }
 }
 
 pub(crate) fn read_accounts(fields: &mut Fields<'_>) -> Result<Accounts, StoreError> {
+    let flags = fields.u8()?;
     Ok(Accounts {
-        is_enabled: fields.u8()? != 0,
+        is_enabled: flags & IS_ENABLED != 0,
         revision: fields.u64()?,
         users: fields.list(|fields| {
             let (name, password) = (fields.text()?, fields.list(Fields::bytes)?.pop());
@@ -364,5 +373,9 @@ pub(crate) fn read_accounts(fields: &mut Fields<'_>) -> Result<Accounts, StoreEr
             ))
         })?,
         roles: fields.list(|fields| Ok((fields.text()?, read_permissions(fields)?)))?,
+        api_tokens: match flags & HAS_TOKENS {
+            0 => Vec::new(),
+            _ => fields.list(read_token)?,
+        },
     })
 }

@@ -509,7 +509,11 @@ impl<V: View> Core<V> {
                 self.leases.checkpoint(terms, &leases, &mut self.writes);
                 Ok(Reply::Done)
             }
-            // A login changes no account, so it does not copy the accounts that readers share.
+            // Logouts and logins change no account, so they do not copy the accounts that readers share.
+            Command::Auth(AuthCommand::LogOut(token)) => {
+                self.auth_changes.push(AuthChange::TokenEnds(token));
+                Ok(Reply::Done)
+            }
             Command::Auth(AuthCommand::Authenticate {
                 user,
                 token,

@@ -18,7 +18,7 @@ use super::core::Core;
 use super::output::Output;
 use crate::auth::AuthChange;
 use crate::author::Author;
-use crate::features::SITES;
+use crate::features::{API_TOKENS, SITES};
 use crate::follow::{Contact, Following, Part, Phase, Proof, SiteStep, Step};
 use crate::leases::LeaseRecord;
 use crate::read::ReadError;
@@ -39,7 +39,7 @@ pub fn changes_data(command: &Command) -> bool {
         | LeaseGrant { .. }
         | LeaseRevoke { .. }
         | LeaseCheckpoint { .. } => true,
-        Auth(command) => !matches!(command, AuthCommand::Authenticate { .. }),
+        Auth(command) => !matches!(command, AuthCommand::Authenticate { .. } | AuthCommand::LogOut(_)),
         _ => false,
     }
 }
@@ -134,6 +134,10 @@ impl<V: View> Core<V> {
                 }
             }
             Step::Compact(revision) => return Ok(self.compact(revision) != Err(Error::FutureRevision)),
+            // Members of version 0.7.0 cannot decode such a step, and ignore it.
+            Step::Accounts(accounts) if !accounts.api_tokens.is_empty() && !self.cluster.has(API_TOKENS) => {
+                return Ok(false);
+            }
             Step::Accounts(accounts) => {
                 self.auth_changes
                     .push(AuthChange::PermissionsAfter(self.state.revision));

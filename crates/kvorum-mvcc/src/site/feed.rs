@@ -10,9 +10,10 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::chain::{Chain, Checkpoint, checkpoints};
 use super::{Handover, Place, Position, Role, SiteId, SiteInfo};
+use crate::auth::AuthState;
 use crate::author::Author;
 use crate::exchange::Accounts;
-use crate::features::AUTHORS;
+use crate::features::{API_TOKENS, AUTHORS};
 use crate::follow::Following;
 use crate::read::{ReadError, ReadView, all_changes, authors_of};
 use crate::state::Settings;
@@ -29,7 +30,7 @@ pub struct Wish {
     pub revision: Revision,
     /// See [`super::Site::copied`].
     pub copied: Position,
-    /// The revision of its users and roles.
+    /// The revision of its accounts, with the number of its API tokens in the highest 16 bits.
     pub auth_revision: u64,
     /// Whether it has authentication on. That takes no revision.
     pub is_auth_enabled: bool,
@@ -170,7 +171,7 @@ impl<S: Store> Feed for ReadView<S> {
                 .as_ref()
                 .map(|site| site.copied)
                 .unwrap_or_default(),
-            auth_revision: auth.revision(),
+            auth_revision: edition(&auth, true),
             is_auth_enabled: auth.is_enabled(),
             leases: wants_rest
                 .then(|| self.ttls())
@@ -184,10 +185,16 @@ impl<S: Store> Feed for ReadView<S> {
         refuse_if_corrupt(self)?;
         let card = self.card();
         let (auth, view) = (self.auth(), &self.shared().0.view);
-        let has_accounts = wish.auth_revision == auth.revision() && wish.is_auth_enabled == auth.is_enabled();
+        let with_tokens = feature_level >= API_TOKENS;
+        let has_accounts =
+            wish.auth_revision == edition(&auth, with_tokens) && wish.is_auth_enabled == auth.is_enabled();
         let mut page = Page {
             progress: Progress::None,
-            accounts: (!has_accounts).then(|| auth.accounts()),
+            accounts: (!has_accounts).then(|| {
+                let mut accounts = auth.accounts();
+                accounts.api_tokens.retain(|_| with_tokens);
+                accounts
+            }),
             rest: None,
             card,
         };
@@ -229,6 +236,13 @@ impl<S: Store> Feed for ReadView<S> {
         while snapshot.next_frame()?.is_some_and(&mut *send) {}
         Ok(())
     }
+}
+
+/// [`Wish::auth_revision`]. A site below [`API_TOKENS`] copies a revision without its tokens, so the revision alone would not tell
+/// that they are missing after its upgrade, or that they are gone after it has become the primary.
+fn edition(auth: &AuthState, with_tokens: bool) -> u64 {
+    let tokens = if with_tokens { auth.api_tokens().len() } else { 0 };
+    auth.revision() ^ ((tokens as u64) << 48)
 }
 
 fn refuse_if_corrupt<S: Store>(view: &ReadView<S>) -> Result<(), Error> {

@@ -11,7 +11,8 @@ use bytes::Bytes;
 use kvorum_store::StoreError;
 
 use super::chain::{CHAIN, CHECKPOINT};
-use crate::features::{AUTHORS, SITES};
+use crate::auth::api_tokens::is_of_api_tokens;
+use crate::features::{API_TOKENS, AUTHORS, SITES};
 use crate::follow::FOLLOWING_KEY;
 use crate::layout::{AUTH, DATA, HISTORY, LEASE, META, without_author};
 use crate::state::{REMOVAL_KEY, TERM_MARKS_KEY};
@@ -20,6 +21,7 @@ use crate::timeline::MARK;
 /// Whether a record belongs into the snapshot for a standby whose feature level is below this site's.
 pub(crate) fn is_sent(key: &[u8], feature_level: u32) -> bool {
     let since_level = match key {
+        _ if is_of_api_tokens(key) => API_TOKENS,
         [AUTH | DATA | HISTORY | LEASE, ..] | [META, CHAIN | CHECKPOINT | MARK, ..] => SITES,
         _ if *key == *FOLLOWING_KEY || *key == *REMOVAL_KEY || *key == *TERM_MARKS_KEY => SITES,
         // The standby would store records of an unknown kind, and never remove them.

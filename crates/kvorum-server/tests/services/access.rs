@@ -165,6 +165,8 @@ pub fn rest_routes() -> Vec<(&'static str, &'static str, May, &'static str, &'st
             "",
         ),
         ("POST", "/v1/login", All, "/v1/login", login),
+        // This server is below feature level 11, so the tokens outlast the request.
+        ("POST", "/v1/logout", Known, "/v1/logout", ""),
         ("GET", "/kv/{key}", OfKey, "/kv/own%2Fkey", ""),
         ("DELETE", "/kv/{key}", OfKey, "/kv/own%2Fkey", ""),
         ("POST", "/kv", OfKey, "/kv", pair),

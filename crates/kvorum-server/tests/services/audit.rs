@@ -20,7 +20,7 @@ use crate::replica::{Server, Setting, Trouble, wait_until};
 use crate::rest::send;
 
 /// Methods whose requests have a line only if they are denied.
-const READS: [&str; 27] = [
+const READS: [&str; 28] = [
     "etcdserverpb.Watch/Watch",
     "etcdserverpb.Lease/LeaseKeepAlive",
     "etcdserverpb.KV/Range",
@@ -38,6 +38,7 @@ const READS: [&str; 27] = [
     "kvorum.v1.Upgrade/Status",
     "kvorum.v1.Follow/Status",
     "kvorum.v1.Settings/Get",
+    "kvorum.v1.Tokens/List",
     "kvorum.v1.Site/Status",
     // Without an order it only describes the site.
     "kvorum.v1.Replication/Call",
@@ -202,10 +203,38 @@ fn name_in_log(method: &str, route: &str) -> String {
         ("DELETE", "/v1/leases/{id}") => "etcdserverpb.Lease/LeaseRevoke",
         ("POST", "/v1/locks/{name}") => "v3lockpb.Lock/Lock",
         ("DELETE", "/v1/locks/{name}") => "v3lockpb.Lock/Unlock",
+        (_, "/v1/logout") => "kvorum.v1.Tokens/Logout",
         (_, "/v1/login") => "etcdserverpb.Auth/Authenticate",
         _ => return format!("{method} {route}"),
     };
     name.to_owned()
+}
+
+#[tokio::test]
+async fn lines_have_the_name_of_an_api_token_and_never_its_secret() {
+    use crate::api_tokens::{create, revoke, upgraded_with};
+    let mut log = Log::start(|_| {});
+    let guarded = upgraded_with(log.setting()).await;
+    log.lines();
+    let token = create(&guarded, "user", "ci").await;
+    assert_eq!(
+        log.line()["target"],
+        json!({ "user": "user", "token_name": "ci" })
+    );
+
+    let header = format!("authorization: Bearer {token}\r\n");
+    send(&guarded.server, "PUT", "/v1/keys/own/a", &header, b"").await;
+    let line = log.line();
+    assert_eq!(
+        [&line["user"], &line["auth"], &line["token_name"]],
+        ["user", "api-token", "ci"]
+    );
+
+    revoke(&guarded, "user", "ci").await.unwrap();
+    assert_eq!(log.line()["target"]["token_name"], "ci");
+    send(&guarded.server, "GET", "/v1/keys/own/a", &header, b"").await;
+    assert_eq!(log.line()["outcome"], "denied");
+    assert!(!log.text().contains(&token));
 }
 
 #[tokio::test]

@@ -47,6 +47,7 @@ async fn server_with(condition: Condition) -> Option<Server> {
         Condition::AuditFailing
         | Condition::PrefixRefused
         | Condition::SpaceLow
+        | Condition::TokenExpiry
         | Condition::StandbyNotPromotable
         | Condition::StandbyStopped
         | Condition::SiteStopped

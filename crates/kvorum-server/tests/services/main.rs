@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
 mod access;
+mod api_tokens;
 mod audit;
 mod auth;
 mod calls;

@@ -103,7 +103,7 @@ fn own_words(transport: Transport, obstacle: Obstacle) -> Option<&'static str> {
         (SlashKey, Obstacle::Write(WriteFailure::NoLeader)) => "Leader not ready yet",
         (SlashKey, Obstacle::LongKey) => "key size exceeded",
         (SlashKey, Obstacle::LargeValue) => "value size exceeded",
-        (Etcd | Gateway | V1, Obstacle::NoToken) => "user name is empty",
+        (Etcd | Gateway, Obstacle::NoToken) => "user name is empty",
         _ => return None,
     })
 }

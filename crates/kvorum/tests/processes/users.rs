@@ -1,6 +1,7 @@
 //! Users on a real cluster, at the command line: nobody gets past the gate, whichever member is asked, when the
 //! leader is lost and when all have started again.
 
+mod api_tokens;
 mod outage;
 mod taken_over;
 

@@ -2,7 +2,7 @@
 //!
 //! The token is verified once, when the call arrives. From then on the call acts as the token's user, for as long as that
 //! user exists, has the same password, and has the permissions that the call needs. Each step is still checked against
-//! the current permissions.
+//! the current permissions. A call with an API token keeps that token instead, and ends with it.
 
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use kvorum_proto::status_of;
 use tonic::Status;
 
 use crate::audit::{RequestAudit, Subject};
+use crate::auth::api_tokens::has_ended;
 use crate::context::Context;
 use crate::member::MemberApi;
 
@@ -22,7 +23,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The authenticated caller of a long call.
 #[derive(Clone)]
 pub struct Admission {
-    /// The request's context without its token. It names the user as a certificate does, which needs no further proof.
+    /// The request's context without the token of a login. It names the user as a certificate does, which needs no further proof.
     context: Context,
     /// The password hash at the time of the admission; `None` if no password identified the user. Hashes are salted, so
     /// a user that is deleted and added again has another one.
@@ -53,9 +54,12 @@ impl MemberApi {
         let caller = passed.map_err(|error| status_of(&error))?.0;
 
         let mut context = context.clone();
-        match context.token.take() {
-            Some(_) => context.certified = caller.map(|caller| caller.user.into()),
-            None => password = None,
+        if context.token.is_some() {
+            context.certified = caller.map(|caller| caller.user.into());
+        }
+        let is_api_token = context.api_token().is_some();
+        if context.token.take_if(|_| !is_api_token).is_none() {
+            password = None;
         }
         Ok(Admission {
             context,
@@ -80,7 +84,7 @@ impl Admission {
         })
     }
 
-    /// Fails if the user was deleted, has another password, or has lost a permission that the call needs.
+    /// Fails if the user was deleted, or has lost its password, its API token or a permission that the call needs.
     pub fn check(&self, api: &MemberApi) -> Result<(), Status> {
         self.check_in(&api.handle.state().auth()).map_err(|error| {
             self.audit().denied(Subject::Nothing, &error);
@@ -93,7 +97,8 @@ impl Admission {
             return Ok(());
         }
         let user = self.context.certified.as_deref().ok_or(Error::UserEmpty)?;
-        if self.password.is_some() && auth.password(user).ok() != self.password {
+        let has_new_password = self.password.is_some() && auth.password(user).ok() != self.password;
+        if has_new_password || has_ended(auth, self.context.api_token()) {
             return Err(Error::InvalidToken);
         }
 

@@ -1,7 +1,7 @@
 //! The answer to a range request, in parts that are read while the client receives the earlier ones.
 //!
 //! - The first part fixes the revision. Every part carries it, and shows the keyspace at the requested revision.
-//! - The caller is identified once, so a token may expire on the way. Its permission is checked for each part.
+//! - The caller is identified once, so a login's token may expire on the way. Its permission and an API token are checked for each part.
 //! - While the client reads, a view of the store stays open, so a compaction does not disturb the list. A client that
 //!   stalls loses that view. Its list then fails if its revision is compacted.
 
@@ -23,6 +23,7 @@ use tonic::Status;
 
 use super::reads::{Answered, Reads, range_bytes, state_status};
 use crate::audit::{RequestAudit, Subject};
+use crate::auth::api_tokens::has_ended;
 use crate::context::Context;
 use crate::errors::RequestError;
 use crate::fair::for_this_connection;
@@ -88,6 +89,7 @@ impl List {
             reads: api.reads.clone(),
             audit: context.audit.clone(),
             caller,
+            api_token: context.api_token().copied(),
             range: request.range.clone(),
             revision: None,
             cursor: Some(Cursor { request, passed: 0 }),
@@ -285,6 +287,7 @@ struct Rest {
     reads: Reads,
     audit: RequestAudit,
     caller: Option<Caller>,
+    api_token: Option<kvorum_model::TokenHash>,
     range: KeyRange,
     /// The revision for the header; `None` before the first part.
     revision: Option<Revision>,
@@ -345,17 +348,20 @@ impl Rest {
         })
     }
 
-    /// Fails if the caller has lost its permission since the list began.
+    /// Fails if the caller has lost its permission or its API token since the list began.
     fn check_permission(&mut self) -> Result<(), Status> {
         let auth = self.handle.state().auth();
         if let Some(caller) = &mut self.caller {
             caller.auth_revision = auth.revision();
         }
-        auth.check(self.caller.as_ref(), &self.range, Access::Read)
-            .map_err(|error| {
-                self.audit.denied(Subject::Range(&self.range), &error);
-                status_of(&error)
-            })
+        let permitted = match has_ended(&auth, self.api_token.as_ref()) {
+            true => Err(kvorum_model::Error::InvalidToken),
+            false => auth.check(self.caller.as_ref(), &self.range, Access::Read),
+        };
+        permitted.map_err(|error| {
+            self.audit.denied(Subject::Range(&self.range), &error);
+            status_of(&error)
+        })
     }
 
     /// Reads the parts as `parts` has room for them, and reports if the list does not arrive whole.

@@ -66,6 +66,9 @@ pub(crate) async fn apply(args: &ApplyArgs, client: &Client) -> Result<(), Failu
     let accounts = file::read(&args.file)?;
     let identity = args.client.identity()?;
     let caller = match (&identity.credentials, &accounts.users[ROOT].password) {
+        _ if identity.token.is_some() => {
+            Some(client.inspect().permits(Default::default()).await?.user).filter(|user| !user.is_empty())
+        }
         (Some(credentials), _) => Some(credentials.user.clone()),
         (None, None) => identity
             .tls
@@ -136,17 +139,18 @@ impl Applying<'_> {
 
     fn client(&self, credentials: Option<Credentials>) -> Result<Client, Error> {
         let mut identity = self.identity.clone();
-        identity.credentials = credentials;
+        (identity.credentials, identity.token) = (credentials, None);
         identity.client(
             self.endpoints.clone(),
             self.args.client.timeout.unwrap_or(TIMEOUT),
         )
     }
 
-    /// The client of --user, or else of root.
+    /// The client of --user or of a token, or else of root.
     async fn admin(&self, root: &User) -> Result<Client, Error> {
-        if self.identity.credentials.is_some() {
-            return self.client(self.identity.credentials.clone());
+        if self.identity.credentials.is_some() || self.identity.token.is_some() {
+            let timeout = self.args.client.timeout.unwrap_or(TIMEOUT);
+            return self.identity.client(self.endpoints.clone(), timeout);
         }
         let password = match (&root.password, &root.with_line_end) {
             (Some(password), Some(stored)) if !self.is_password(ROOT, password).await? => Some(stored),
@@ -298,6 +302,7 @@ impl Applying<'_> {
             password: password.clone(),
             ..Default::default()
         };
+        crate::commands::token::report_lasting(admin, name).await;
         self.write(admin.user_change_password(request)).await?;
         // etcd does not say beforehand that it drops the password.
         if is_on && !self.args.dry_run && !self.is_password(name, password).await? {

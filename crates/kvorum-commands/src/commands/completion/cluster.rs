@@ -21,10 +21,11 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(5);
 /// How many keys and folders are offered.
 const CHILDREN_MAX: u32 = 1000;
 /// The options that decide which cluster is asked, how, and by whom.
-const CONNECTION: [&str; 8] = [
+const CONNECTION: [&str; 9] = [
     "endpoints",
     context::OPTION,
     "user",
+    "token-file",
     "cacert",
     "cert",
     "key",

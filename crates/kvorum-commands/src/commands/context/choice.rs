@@ -141,7 +141,22 @@ impl Line<'_> {
             key_file: context.key.clone(),
             insecure_skip_verify: context.insecure_skip_tls_verify,
         };
-        self.missing(user, &tls)
+        let mut flags = self.missing(user, &tls);
+        if let Some(file) = &context.token_file
+            && self.arg("token-file").is_some()
+            && !self.has_credentials()
+        {
+            flags.push(("token-file", Some(file.display().to_string())));
+        }
+        flags
+    }
+
+    /// Whether the caller has given a user or a token.
+    fn has_credentials(&self) -> bool {
+        let is_given = |flag| self.source(flag).is_some();
+        is_given("user")
+            || is_given("token-file")
+            || self.arg("token-file").is_some() && kvorum_cli::token::is_in_variable()
     }
 
     /// The flags for this user and these certificates that the command accepts, and the caller did not give.
@@ -151,7 +166,7 @@ impl Line<'_> {
         // The last column has the options that displace the value. A certificate and its key are a pair, and a given CA
         // is meant to be checked.
         let offered: [(_, _, &[&str]); 5] = [
-            ("user", user.map(Some), &["user"]),
+            ("user", user.filter(|_| !self.has_credentials()).map(Some), &[]),
             ("cacert", path(&tls.ca_file), &["cacert"]),
             ("cert", path(&tls.cert_file), &["cert", "key"]),
             ("key", path(&tls.key_file), &["cert", "key"]),

@@ -34,6 +34,8 @@ pub(super) struct Context {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) password: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) token_file: Option<PathBuf>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) cacert: Option<PathBuf>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) cert: Option<PathBuf>,

@@ -8,7 +8,7 @@ use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 
 use bytes::Bytes;
-use kvorum_cli::child::CREDENTIALS_VARIABLE;
+use kvorum_cli::child::CREDENTIALS_VARIABLES;
 use kvorum_cli::escape;
 use kvorum_cli::failure::{Code, Failure};
 use kvorum_cli::text::{BYTE_ORDER_MARK, counted, is_utf16, trimmed};
@@ -161,7 +161,7 @@ impl Mapping {
         if self.allowed.iter().any(|allowed| allowed == name) {
             return None;
         }
-        if name == CREDENTIALS_VARIABLE {
+        if CREDENTIALS_VARIABLES.contains(&name) {
             return Some(format!(
                 "{name} selects kvorum's user; to set it, add --allow {name}"
             ));

@@ -9,12 +9,14 @@ use crate::settings::start::Variables;
 const PREFIX: &str = "KVORUM_";
 /// The `KVORUM_*` variables that are not member settings. They are options of commands, which read them from the
 /// environment only.
-const ELSEWHERE: [&str; 9] = [
+const ELSEWHERE: [&str; 11] = [
     "KVORUM_CONFIG",
     "KVORUM_FORMER_DATA_DIR",
     "KVORUM_CONTEXT",
     "KVORUM_ENDPOINTS",
     "KVORUM_USER",
+    "KVORUM_TOKEN",
+    "KVORUM_TOKEN_FILE",
     "KVORUM_CACERT",
     "KVORUM_CERT",
     "KVORUM_KEY",

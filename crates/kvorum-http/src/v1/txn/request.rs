@@ -66,7 +66,7 @@ struct Delete {
     prefix_b64: Option<String>,
 }
 
-pub(super) fn parse(body: Bytes) -> Result<TxnRequest, Failure> {
+pub(in crate::v1) fn parse(body: Bytes) -> Result<TxnRequest, Failure> {
     let Txn { conditions, then } = serde_json::from_slice(&body)
         .map_err(|error| Failure::invalid(format!("the body is not a transaction: {error}")))?;
     if then.is_empty() {

@@ -89,6 +89,10 @@ fn show_unread(recovered: &Policy, source: &Policy, plan: &mut Plan) {
         plan.lines
             .push(format!("It has the roles {}.", described(recovered.roles.iter())));
     }
+    let tokens = recovered.tokens_beyond(&Policy::default()).join(", ");
+    if !tokens.is_empty() {
+        plan.lines.push(format!("It has the API tokens {tokens}."));
+    }
     let settings: Vec<String> = source
         .settings
         .iter()
@@ -111,7 +115,12 @@ fn show_kept(holder: &str, newest: &Policy, source: &Policy, plan: &mut Plan) {
         .roles
         .iter()
         .filter(|(name, granted)| source.roles.get(*name) != Some(granted));
-    for (kind, changed) in [("users", described(users)), ("roles", described(roles))] {
+    let tokens = newest.tokens_beyond(source).join(", ");
+    for (kind, changed) in [
+        ("users", described(users)),
+        ("roles", described(roles)),
+        ("API tokens", tokens),
+    ] {
         if !changed.is_empty() {
             plan.lines.push(format!(
                 "These {kind} were added or changed after the source: {changed}."
@@ -123,6 +132,13 @@ fn show_kept(holder: &str, newest: &Policy, source: &Policy, plan: &mut Plan) {
 fn compare_accounts(present: &Policy, recovered: &Policy, plan: &mut Plan) {
     compare_grants("user", "roles", &present.users, &recovered.users, plan);
     compare_grants("role", "permissions", &present.roles, &recovered.roles, plan);
+
+    for (with, without, fate) in [(recovered, present, "come back"), (present, recovered, "vanish")] {
+        let tokens = with.tokens_beyond(without).join(", ");
+        if !tokens.is_empty() {
+            plan.warn(&format!("these API tokens {fate}: {tokens}"));
+        }
+    }
 
     let is_changed = |user: &&String| {
         present

@@ -522,8 +522,19 @@ fn plan_names_users_permissions_and_settings() {
         settings: [("history".to_owned(), "5m".to_owned())].into(),
         ..Policy::default()
     };
+    let token = |name: &str, byte| kvorum_model::ApiToken {
+        hash: kvorum_model::TokenHash([byte; 32]),
+        user: "ann".to_owned(),
+        name: name.to_owned(),
+        created_ms: 0,
+        expires_ms: 1,
+    };
+    scene.source.policy.accounts.api_tokens = vec![token("kept", 1), token("stolen", 2)];
+    scene.policies.get_mut("a").unwrap().accounts.api_tokens = vec![token("kept", 1), token("next", 3)];
     let expected = [
         "users come back: leaver (root)",
+        "API tokens come back: stolen of ann",
+        "API tokens vanish: next of ann",
         "users vanish: new (app)",
         "roles of the user ann come back: root",
         "permissions of the role app come back: write",

@@ -221,6 +221,7 @@ fn accounts_are_replaced_and_old_tokens_end() {
             revision: 9,
             users: users.iter().map(account).collect(),
             roles: vec![(role.into(), Vec::new())],
+            api_tokens: Vec::new(),
         }
     };
     let (mut machine, new) = (standby(), accounts(&[("a", "1"), ("b", "2")], "new"));

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod api_tokens;
 mod auth;
 mod authors;
 mod counted;

@@ -124,6 +124,11 @@ const WITHOUT_KEYS: &[(&str, &str, &str)] = &[
         "kvorum.v1.Upgrade",
         "Status Hold Finish",
     ),
+    (
+        "reads or changes credentials",
+        "kvorum.v1.Tokens",
+        "Create List Revoke Logout",
+    ),
     ("administers the cluster", "kvorum.v1.Settings", "Get Set"),
     ("administers the cluster", "kvorum.v1.Follow", "Status Promote"),
     ("administers the cluster", "kvorum.v1.Site", "Status Change"),
