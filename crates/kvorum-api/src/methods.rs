@@ -256,7 +256,7 @@ pub static METHODS: &[MethodInfo] = &[
     write(INSPECT, "Undo", Keys).on_standby(false).gateway(&["kvorum/undo"]),
     read(INSPECT, "Permits", User).leader(EachCall).gateway(&["kvorum/permits"]),
     read(INSPECT, "Top", Admin).start(AtOnce).traced(Traced::No).gateway(&["kvorum/top"]),
-    read(INSPECT, "Checkup", User).without_files().start(AtOnce).traced(Traced::No).gateway(&["kvorum/checkup"]),
+    read(INSPECT, "Checkup", User).in_doubt().without_files().start(AtOnce).traced(Traced::No).gateway(&["kvorum/checkup"]),
     read(INSPECT, "Backup", User).start(AtOnce).traced(Traced::No).gateway(&["kvorum/backup"]),
 
     write(KV_STORE, "Put", Keys),

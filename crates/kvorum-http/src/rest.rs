@@ -231,6 +231,7 @@ async fn answer(
     let deadline = api.handle.deadline(timeout_of(request.headers()));
     if endpoint.needs_state()
         && let Err(refused) = api.handle.require(Need::STATE, deadline).await
+        && !(endpoint.answers_in_doubt() && api.handle.is_in_doubt())
     {
         let refused = Status::from(refused);
         discard_body(request).await;

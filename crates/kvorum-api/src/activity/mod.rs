@@ -11,7 +11,8 @@ mod slow;
 mod top;
 pub(crate) mod trace;
 
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -57,6 +58,10 @@ pub struct StoreSize {
 /// The recent activity of one member.
 pub struct Activity {
     top: Mutex<Top>,
+    /// The exact numbers of reads and of writes in the present sample.
+    served: [AtomicU64; 2],
+    /// Whether `top` has left out a request of the present sample.
+    is_sampling: AtomicBool,
     slow: Mutex<Slow>,
     journal: Mutex<Journal>,
     pub(crate) ledger: Ledger,
@@ -72,6 +77,8 @@ impl Default for Activity {
     fn default() -> Self {
         Activity {
             top: Mutex::new(Top::new(Instant::now())),
+            served: Default::default(),
+            is_sampling: AtomicBool::new(false),
             slow: Mutex::default(),
             journal: Mutex::new(Journal::new(now_ms())),
             ledger: Ledger::default(),
@@ -101,6 +108,7 @@ impl Activity {
         pb::TopResponse {
             slow_requests,
             holders: self.ledger.largest(HOLDERS_MAX),
+            is_estimated: busiest.is_estimated || self.is_sampling.load(Relaxed),
             ..busiest
         }
     }
@@ -139,12 +147,13 @@ impl Activity {
 
     /// Ends a sample. Call it at each multiple of [`SAMPLE_INTERVAL`] on the wall clock.
     pub fn end_sample(&self, store: StoreSize) {
-        let [reads, writes] = lock(&self.top).next_slot(Instant::now());
+        let is_estimated = self.is_sampling.swap(false, Relaxed);
+        let [reads, writes] = lock(&self.top).next_slot(Instant::now(), is_estimated);
         let interval_ms = SAMPLE_INTERVAL.as_millis() as u64;
         let sample = pb::Sample {
             time_ms: (now_ms() + interval_ms / 2) / interval_ms * interval_ms,
-            reads: reads.count(),
-            writes: writes.count(),
+            reads: self.served[0].swap(0, Relaxed),
+            writes: self.served[1].swap(0, Relaxed),
             read_p50_us: reads.quantile_us(0.5),
             read_p99_us: reads.quantile_us(0.99),
             write_p50_us: writes.quantile_us(0.5),

@@ -5,7 +5,9 @@ use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-/// In each second, the first requests of a connection are counted one by one, and of the next ones one in [`SOME_IN`]. Of
+/// A thread counts all of its requests up to this rate.
+const CALM_PER_SECOND: u32 = 1500;
+/// Beyond it, and in the next second, the first requests of a connection are counted one by one, and of the next ones one in [`SOME_IN`]. Of
 /// further ones, and once a thread has counted [`COUNTED_PER_SECOND`], one in [`FEW_IN`] is. So a busy client does not hide a quiet one.
 const EXACT_PER_SECOND: u32 = 20;
 const SOME_PER_SECOND: u32 = 250;
@@ -27,12 +29,17 @@ pub(super) struct Recent {
 struct Second {
     end: Option<Instant>,
     number: u32,
+    requests: u32,
+    /// Whether the second before had more than [`CALM_PER_SECOND`] requests.
+    follows_load: bool,
     counted: u32,
     random: u64,
 }
 
 thread_local! {
-    static SECOND: Cell<Second> = const { Cell::new(Second { end: None, number: 0, counted: 0, random: 0 }) };
+    static SECOND: Cell<Second> = const {
+        Cell::new(Second { end: None, number: 0, requests: 0, follows_load: false, counted: 0, random: 0 })
+    };
 }
 
 impl Recent {
@@ -44,8 +51,15 @@ impl Recent {
         }
         let mut second = SECOND.get();
         if second.end.is_none_or(|end| now >= end) {
+            let is_next = second.end.is_some_and(|end| now < end + Duration::from_secs(1));
+            second.follows_load = is_next && second.requests > CALM_PER_SECOND;
             second.end = Some(now + Duration::from_secs(1));
-            (second.number, second.counted) = (second.number.wrapping_add(1), 0);
+            (second.number, second.requests, second.counted) = (second.number.wrapping_add(1), 0, 0);
+        }
+        second.requests += 1;
+        if second.requests <= CALM_PER_SECOND && !second.follows_load {
+            SECOND.set(second);
+            return 1;
         }
         // A connection stays on one thread, so a load and a store are enough.
         let before = if self.second.load(Relaxed) == second.number {
@@ -75,6 +89,21 @@ impl Recent {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn all_requests_count_at_a_moderate_rate_and_soon_after_a_load() {
+        let (start, clients) = (Instant::now(), [(); 31].map(|()| Recent::default()));
+        let weights = |second, requests: u32| -> Vec<u64> {
+            let now = start + Duration::from_secs(second);
+            let senders = clients.iter().cycle().take(requests as usize);
+            senders.map(|client| client.weight(0, now)).collect()
+        };
+        let is_exact = |weights: Vec<u64>| weights.iter().all(|weight| *weight == 1);
+        assert!(is_exact(weights(0, CALM_PER_SECOND)));
+        assert!(!is_exact(weights(1, 10 * CALM_PER_SECOND)));
+        assert!(!is_exact(weights(2, CALM_PER_SECOND)));
+        assert!(is_exact(weights(3, CALM_PER_SECOND)));
+    }
 
     #[test]
     fn a_busy_connection_is_estimated_closely_and_hides_no_quiet_one() {

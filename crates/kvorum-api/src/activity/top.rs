@@ -35,15 +35,6 @@ impl Counts {
         self.writes += other.writes;
         self.bytes += other.bytes;
     }
-
-    fn named(self, name: &[u8]) -> pb::Load {
-        pb::Load {
-            name: Bytes::copy_from_slice(name),
-            calls: self.calls,
-            writes: self.writes,
-            bytes: self.bytes,
-        }
-    }
 }
 
 /// What was counted for one name.
@@ -53,6 +44,8 @@ struct Row {
     /// What the requests that were drawn stand for beside themselves, and how many were drawn.
     estimated: Counts,
     draws: u64,
+    /// The sum of the members' rates. Their windows differ after a restart.
+    calls_per_ms: f64,
 }
 
 impl Row {
@@ -67,20 +60,40 @@ impl Row {
             seen,
             estimated,
             draws: u64::from(weight > 1),
+            calls_per_ms: 0.0,
         }
     }
 
-    fn reported(load: &pb::Load) -> Row {
+    /// What a member has counted in `window_ms`.
+    fn reported(load: &pb::Load, window_ms: u64) -> Row {
         let pb::Load {
             calls, writes, bytes, ..
         } = *load;
-        Row::of(Counts { calls, writes, bytes }, 1)
+        Row {
+            calls_per_ms: calls as f64 / window_ms.max(1) as f64,
+            ..Row::of(Counts { calls, writes, bytes }, 1)
+        }
+    }
+
+    fn named(&self, name: &[u8]) -> pb::Load {
+        let Counts { calls, writes, bytes } = self.counts();
+        pb::Load {
+            name: Bytes::copy_from_slice(name),
+            calls,
+            writes,
+            bytes,
+            window_ms: match self.calls_per_ms > 0.0 {
+                true => (calls as f64 / self.calls_per_ms).round() as u64,
+                false => 0,
+            },
+        }
     }
 
     fn add(&mut self, other: Row) {
         self.seen.add(other.seen);
         self.estimated.add(other.estimated);
         self.draws += other.draws;
+        self.calls_per_ms += other.calls_per_ms;
     }
 
     fn counts(&self) -> Counts {
@@ -125,11 +138,7 @@ impl Table {
 
     fn into_loads(mut self, rows: usize) -> Vec<pb::Load> {
         self.keep(rows);
-        let mut loads: Vec<_> = self
-            .0
-            .iter()
-            .map(|(name, row)| row.counts().named(name))
-            .collect();
+        let mut loads: Vec<_> = self.0.iter().map(|(name, row)| row.named(name)).collect();
         loads.sort_by_key(|load| Reverse((load.calls, load.bytes)));
         loads
     }
@@ -140,18 +149,21 @@ impl Table {
 struct Tables {
     tables: [Table; 5],
     total: Row,
+    /// Whether some requests were left out.
+    is_estimated: bool,
 }
 
 impl Tables {
     fn into_response(self, rows: usize) -> pb::TopResponse {
         let [clients, connections, users, prefixes, keys] = self.tables.map(|table| table.into_loads(rows));
         pb::TopResponse {
-            total: Some(self.total.counts().named(b"")),
+            total: Some(self.total.named(b"")),
             clients,
             connections,
             users,
             prefixes,
             keys,
+            is_estimated: self.is_estimated,
             ..pb::TopResponse::default()
         }
     }
@@ -208,8 +220,9 @@ impl Top {
     }
 
     /// Closes the open slot, and returns the durations of its reads and writes.
-    pub fn next_slot(&mut self, now: Instant) -> [Durations; 2] {
+    pub fn next_slot(&mut self, now: Instant, is_estimated: bool) -> [Durations; 2] {
         let (_, open) = self.slots.back_mut().expect("one slot is open");
+        open.is_estimated = is_estimated;
         open.tables.iter_mut().for_each(|table| table.keep(ROWS_KEPT));
         if self.slots.len() > SLOTS {
             self.slots.pop_front();
@@ -222,6 +235,7 @@ impl Top {
         let mut sum = Tables::default();
         for (_, slot) in &self.slots {
             sum.total.add(slot.total);
+            sum.is_estimated |= slot.is_estimated;
             for (sum, table) in sum.tables.iter_mut().zip(&slot.tables) {
                 table.0.iter().for_each(|(name, row)| sum.add(name, *row));
             }
@@ -244,7 +258,9 @@ pub fn merge_top(parts: Vec<pb::TopResponse>, rows: usize) -> pb::TopResponse {
     let (mut sum, mut window_ms) = (Tables::default(), 0);
     let (mut slow_watchers, mut slow_requests) = (Vec::new(), Vec::new());
     for part in parts {
-        sum.total.add(Row::reported(&part.total.unwrap_or_default()));
+        sum.total
+            .add(Row::reported(&part.total.unwrap_or_default(), part.window_ms));
+        sum.is_estimated |= part.is_estimated;
         let tables = [
             part.clients,
             part.connections,
@@ -255,7 +271,7 @@ pub fn merge_top(parts: Vec<pb::TopResponse>, rows: usize) -> pb::TopResponse {
         for (sum, loads) in sum.tables.iter_mut().zip(tables) {
             loads
                 .iter()
-                .for_each(|load| sum.add(&load.name, Row::reported(load)));
+                .for_each(|load| sum.add(&load.name, Row::reported(load, part.window_ms)));
         }
         window_ms = part.window_ms.max(window_ms);
         slow_watchers.extend(part.slow_watchers);
@@ -335,11 +351,36 @@ mod tests {
         let mut top = Top::new(now);
         add(&mut top, "key", 1, 1);
         for _ in 0..SLOTS {
-            top.next_slot(now);
+            top.next_slot(now, false);
         }
         assert_eq!(top.report(now).keys.len(), 1);
-        top.next_slot(now);
+        top.next_slot(now, false);
         assert_eq!(top.report(now).keys, []);
+    }
+
+    #[test]
+    fn the_rate_of_a_restarted_member_counts_in_full() {
+        let start = Instant::now();
+        let ten_a_second = |seconds| {
+            let mut top = Top::new(start);
+            (0..10 * seconds).for_each(|_| add(&mut top, "key", 1, 1));
+            top.report(start + Duration::from_secs(seconds))
+        };
+        let merged = merge_top(vec![ten_a_second(60), ten_a_second(5)], 1);
+        let key = &merged.keys[0];
+        assert_eq!((key.calls, key.calls * 1000 / key.window_ms), (650, 20));
+    }
+
+    #[test]
+    fn an_estimate_is_marked_for_as_long_as_it_counts() {
+        let now = Instant::now();
+        let mut top = Top::new(now);
+        top.next_slot(now, true);
+        for _ in 0..SLOTS {
+            assert!(merge_top(vec![top.report(now), Top::new(now).report(now)], 1).is_estimated);
+            top.next_slot(now, false);
+        }
+        assert!(!top.report(now).is_estimated);
     }
 
     #[test]

@@ -80,6 +80,17 @@ impl Client {
         }
     }
 
+    /// See [`Recent::weight`].
+    #[inline]
+    fn weight(&self, bytes: u64, now: Instant) -> u64 {
+        let (weight, is_sampling) = (self.recent.weight(bytes, now), &self.activity.is_sampling);
+        // Only a store would move the flag between the caches of the threads.
+        if weight != 1 && !is_sampling.load(Ordering::Relaxed) {
+            is_sampling.store(true, Ordering::Relaxed);
+        }
+        weight
+    }
+
     fn count(&self, user: &str, key: &[u8], counts: Counts, weight: u64, took: Option<Duration>) {
         let names = Names {
             client: &self.name,
@@ -178,13 +189,16 @@ impl Drop for Trace {
     fn drop(&mut self) {
         let (now, limit) = (Instant::now(), self.client.slow_request);
         let took = now - self.started;
-        if let weight @ 1.. = self.client.recent.weight(self.bytes, now) {
+        let (is_write, is_timed) = (self.proposed.is_some(), !self.key.is_empty() && !self.waits());
+        if is_timed {
+            self.client.activity.served[usize::from(is_write)].fetch_add(1, Ordering::Relaxed);
+        }
+        if let weight @ 1.. = self.client.weight(self.bytes, now) {
             let counts = Counts {
                 calls: 1,
-                writes: u64::from(self.proposed.is_some()),
+                writes: u64::from(is_write),
                 bytes: self.bytes,
             };
-            let is_timed = !self.key.is_empty() && !self.waits();
             self.client
                 .count(&self.user, &self.key, counts, weight, is_timed.then_some(took));
         }
@@ -348,7 +362,7 @@ impl HttpBody for Counted {
         let frame = ready!(Pin::new(&mut self.body).poll_frame(context));
         if let Some(Ok(frame)) = &frame
             && let Some(bytes) = frame.data_ref().map(|data| data.len() as u64)
-            && let weight @ 1.. = self.client.recent.weight(bytes, Instant::now())
+            && let weight @ 1.. = self.client.weight(bytes, Instant::now())
         {
             let counts = Counts {
                 bytes,

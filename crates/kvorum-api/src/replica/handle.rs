@@ -541,7 +541,7 @@ impl ReplicaHandle {
             }
             0 if in_doubt > 0 && status.readiness == Readiness::CatchingUp => format!(
                 "etcdserver: no leader (no majority has confirmed the last {in_doubt} entries of this member's log \
-                 since its start; if the other members are lost for good, run `kvorum recover` on its machine)"
+                 since its start; start the other members, or if they are lost for good, run `kvorum recover` on its machine)"
             ),
             0 => "etcdserver: no leader".to_owned(),
             _ => {

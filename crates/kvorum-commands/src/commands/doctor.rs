@@ -95,13 +95,12 @@ fn is_refused(answer: &status::Answer) -> bool {
     matches!(&answer.status, Err(error) if error.to_string().to_lowercase().contains("refused"))
 }
 
-/// The finding for an endpoint that has not checked its cluster. `last_error` is that of the checkup.
-fn no_answer(answer: &status::Answer, last_error: &str) -> Finding {
-    let cause = answer
-        .status
-        .as_ref()
-        .err()
-        .map_or(last_error.to_owned(), Error::to_string);
+/// The finding for an endpoint that has not checked its cluster.
+fn no_answer(answer: &status::Answer) -> Finding {
+    let cause = match &answer.status {
+        Ok(status) => status.errors.join("; "),
+        Err(error) => error.to_string(),
+    };
     let runs = answer
         .status
         .as_ref()

@@ -44,7 +44,7 @@ pub struct SearchArgs {
     /// Search in values only
     #[arg(long)]
     values: bool,
-    /// Ignore the case of ASCII letters
+    /// Ignore the case of letters
     #[arg(short, long)]
     ignore_case: bool,
     /// Stop after N matching keys [default: 100 on a terminal, else all]
@@ -107,6 +107,7 @@ async fn execute(args: SearchArgs) -> Result<(), Failure> {
         revision: revision_at(inspect, args.at).await?.unwrap_or(0),
         start: args.start.clone().unwrap_or_default(),
         limit: 0,
+        value_bytes_max: 0,
     };
     let mut search = Search {
         args: &args,

@@ -27,7 +27,7 @@ const CLEAR: &str = "\x1b[H\x1b[J";
 #[derive(Args)]
 #[command(before_help = example(&["kvorum top --watch --by bytes"]))]
 #[command(
-    after_help = "The tables cover about the last minute of all members. Under heavy load they count a sample."
+    after_help = "The tables cover about the last minute of all members. Under heavy load they count a sample, and say so."
 )]
 pub struct TopArgs {
     /// Order of the tables
@@ -143,12 +143,15 @@ fn describe(out: &mut Output, top: &TopResponse, args: &TopArgs) -> String {
         "Last {}s: {} ({}/s), {}, {}; {}, {}\n",
         top.window_ms.div_ceil(1000),
         count(total.calls, "call"),
-        rate(total.calls, top.window_ms),
+        rate(&total, top),
         count(total.writes, "write"),
         size(total.bytes),
         count(top.slow_watchers.len() as u64, "slow watcher"),
         count(top.slow_requests.len() as u64, "slow request"),
     );
+    if top.is_estimated {
+        text += "These are estimates: under this load, the members count a sample.\n";
+    }
     if !top.missing.is_empty() {
         let members = escape::line(top.missing.join(", ").as_bytes());
         text += &format!("Not counted, because they did not answer: {members}\n");
@@ -170,7 +173,7 @@ fn describe(out: &mut Output, top: &TopResponse, args: &TopArgs) -> String {
         rows.extend(loads.iter().map(|load| {
             vec![
                 number(load.calls),
-                rate(load.calls, top.window_ms),
+                rate(load, top),
                 number(load.writes),
                 size(load.bytes),
                 share(args.by.of(load), args.by.of(&total)),
@@ -184,8 +187,13 @@ fn describe(out: &mut Output, top: &TopResponse, args: &TopArgs) -> String {
     text + &slow_requests(out, &top.slow_requests, args.limit as usize)
 }
 
-fn rate(calls: u64, window_ms: u64) -> String {
-    match calls as f64 * 1000.0 / window_ms.max(1) as f64 {
+fn rate(load: &Load, top: &TopResponse) -> String {
+    let window_ms = if load.window_ms > 0 {
+        load.window_ms
+    } else {
+        top.window_ms
+    };
+    match load.calls as f64 * 1000.0 / window_ms.max(1) as f64 {
         low if low < 10.0 => format!("{low:.1}"),
         high => number(high.round() as u64),
     }
@@ -332,5 +340,6 @@ fn to_json(top: &TopResponse) -> Value {
         "slow_watchers": watchers.collect::<Value>(),
         "slow_requests": requests.collect::<Value>(),
         "missing": top.missing,
+        "is_estimated": top.is_estimated,
     })
 }

@@ -68,6 +68,11 @@ impl Endpoint {
         matches!(self, Endpoint::V1(route) if route.takes_idempotency_key())
     }
 
+    /// Whether a member answers while no quorum confirms the end of its log, as it does for the status in gRPC.
+    pub(super) fn answers_in_doubt(self) -> bool {
+        matches!(self, Endpoint::RaftInfo | Endpoint::Status)
+    }
+
     /// Whether the endpoint supports cross-origin requests, which applications, the console and raft-kv's web UI need.
     pub(super) fn is_for_pages(self) -> bool {
         use Endpoint::*;

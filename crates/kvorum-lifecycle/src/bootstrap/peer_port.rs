@@ -6,6 +6,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use http::HeaderValue;
+use http::header::{ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_ORIGIN, ORIGIN};
 use kvorum_api::grpc::routes::{Answering, Rest, Routes, RoutesBuilder};
 use kvorum_api::grpc::service::{Answer, Service};
 use kvorum_api::port::http::{HttpLimits, HttpServer, Phase};
@@ -217,10 +219,27 @@ impl Rest for PeerPort {
                 200,
                 "# TYPE etcd_server_has_leader gauge\netcd_server_has_leader 0\n",
             ),
+            "/status" if request.headers().contains_key(ORIGIN) => status_for_other_origins(request.method()),
             _ => plain(503, self.why() + "\n"),
         };
         Box::pin(std::future::ready(response))
     }
+}
+
+/// Lets the console of another member tell a waiting member from a stopped one. This member cannot know the origins of its
+/// cluster yet, so any page may read the response, which therefore leaves out the reason.
+fn status_for_other_origins(method: &http::Method) -> http::Response<tonic::body::Body> {
+    let mut response = match *method {
+        http::Method::OPTIONS => plain(200, ""),
+        _ => plain(503, "the member waits for its cluster; its log says why\n"),
+    };
+    let headers = response.headers_mut();
+    headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, HeaderValue::from_static("*"));
+    headers.insert(
+        ACCESS_CONTROL_ALLOW_HEADERS,
+        HeaderValue::from_static("authorization, grpc-timeout"),
+    );
+    response
 }
 
 /// Serves duplicates of the sockets, so that the running member can take the originals.

@@ -2017,7 +2017,7 @@ pub struct SearchRequest {
     pub in_keys: bool,
     #[prost(bool, tag = "4")]
     pub in_values: bool,
-    /// For ASCII letters.
+    /// Members before 0.8.0 ignore only the case of ASCII letters.
     #[prost(bool, tag = "5")]
     pub ignore_case: bool,
     /// 0: the newest.
@@ -2028,6 +2028,9 @@ pub struct SearchRequest {
     /// 0: 100. At most 10,000.
     #[prost(uint32, tag = "8")]
     pub limit: u32,
+    /// 0: no values.
+    #[prost(uint32, tag = "9")]
+    pub value_bytes_max: u32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SearchResponse {
@@ -2057,6 +2060,9 @@ pub struct Match {
     pub excerpt_offset: u64,
     #[prost(uint64, tag = "6")]
     pub value_bytes: u64,
+    /// The first `value_bytes_max` bytes of the request, if the value has a match. Absent before 0.8.0.
+    #[prost(bytes = "bytes", tag = "7")]
+    pub value: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UsageRequest {
@@ -2411,7 +2417,7 @@ pub struct TopRequest {
     #[prost(uint32, tag = "1")]
     pub limit: u32,
 }
-/// The tables are in descending order of calls. Under heavy load they count a sample.
+/// The tables are in descending order of calls.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TopResponse {
     /// The time that the tables cover: about the last minute.
@@ -2444,6 +2450,9 @@ pub struct TopResponse {
     /// In descending order of the sum of their counts. Members before 0.5.0 report none.
     #[prost(message, repeated, tag = "11")]
     pub holders: ::prost::alloc::vec::Vec<Holder>,
+    /// Under heavy load, a member has counted only a sample of its requests. Members before 0.8.0 do not tell.
+    #[prost(bool, tag = "12")]
+    pub is_estimated: bool,
 }
 /// What one client holds now as one user.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2474,6 +2483,10 @@ pub struct Load {
     /// Of writes and of responses, watch events included.
     #[prost(uint64, tag = "4")]
     pub bytes: u64,
+    /// The time by which the counts give their rates. It is shorter than that of the response if a member has just started.
+    /// 0: that of the response.
+    #[prost(uint64, tag = "5")]
+    pub window_ms: u64,
 }
 /// A watch stream whose client does not read its events.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2544,6 +2557,9 @@ pub struct CheckupResponse {
     pub findings: ::prost::alloc::vec::Vec<Finding>,
     #[prost(bool, tag = "5")]
     pub is_auth_enabled: bool,
+    /// Changes with the users, roles and permissions. Absent before 0.8.0.
+    #[prost(uint64, tag = "6")]
+    pub auth_revision: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MemberReport {
@@ -2558,6 +2574,9 @@ pub struct MemberReport {
     /// How far its clock is ahead of the answering member's, at least.
     #[prost(int64, tag = "4")]
     pub clock_ahead_ms: i64,
+    /// Why an UNREACHABLE member waits, if it runs but takes no part in the cluster. Absent before 0.8.0.
+    #[prost(string, tag = "25")]
+    pub waits_for: ::prost::alloc::string::String,
     /// The rest is set if it ANSWERED.
     #[prost(message, optional, tag = "5")]
     pub status: ::core::option::Option<StatusResponse>,

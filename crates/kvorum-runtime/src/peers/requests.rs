@@ -83,7 +83,10 @@ impl PeerRequests {
         {
             return Ok(response);
         }
-        self.ask_on(self.net.channel(peer).await?, peer, request).await
+        // The caller takes a failure with an outcome for the refusal of a member that runs.
+        let channel = self.net.channel(peer).await;
+        let channel = channel.map_err(|failure| Status::unavailable(failure.message()))?;
+        self.ask_on(channel, peer, request).await
     }
 
     async fn ask_on(

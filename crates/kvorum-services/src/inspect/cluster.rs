@@ -10,6 +10,7 @@ use kvorum_api::limits::merge_holders;
 use kvorum_api::member::MemberApi;
 use kvorum_api::member::member_list::members;
 use kvorum_api::names::member_name;
+use kvorum_proto::Outcome;
 use kvorum_proto::kvorum::v1 as pb;
 use kvorum_proto::kvorum::v1::member_report::Reach;
 use kvorum_replica::{ReplicaStatus, Upgrade};
@@ -98,6 +99,7 @@ pub(super) async fn checkup(
         now_ms: cluster.now_ms,
         findings: cluster.findings(),
         is_auth_enabled: cluster.is_auth_enabled,
+        auth_revision: api.handle.state().auth().revision(),
         members: reports,
     })
 }
@@ -160,7 +162,7 @@ async fn report(
     };
     let (mut report, reach) = match ask(api, member.id, question, deadline).await {
         Ok(answer) => (answer.report.unwrap_or_default(), Reach::Answered),
-        Err(_) => (pb::MemberReport::default(), Reach::Unreachable),
+        Err(failure) => (unreachable(&failure), Reach::Unreachable),
     };
     if reach == Reach::Answered && member.id != api.handle.identity().member_id {
         (report.round_trip_us, report.clock_ahead_ms) =
@@ -170,6 +172,15 @@ async fn report(
         member: Some(member),
         reach: reach.into(),
         ..report
+    }
+}
+
+/// A member that waits for its cluster refuses with an outcome and its reason. A failure of the network has no outcome.
+fn unreachable(failure: &Status) -> pb::MemberReport {
+    let reason = Outcome::of(failure).map(|_| failure.message());
+    pb::MemberReport {
+        waits_for: reason.unwrap_or_default().to_owned(),
+        ..pb::MemberReport::default()
     }
 }
 

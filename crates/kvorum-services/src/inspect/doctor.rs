@@ -120,7 +120,7 @@ impl Cluster<'_> {
             }
         }
         findings.sort_by_key(|finding| (-finding.severity, !finding.member.is_empty()));
-        findings
+        space::once_for_all_members(findings)
     }
 
     fn of_member(&self, report: &MemberReport) -> Vec<Option<Finding>> {
@@ -215,8 +215,18 @@ impl Cluster<'_> {
                 without_quorum.as_str(),
             ),
         };
+        let cause = match self.own_doubt() {
+            Some(doubt) => format!("{cause} It refuses local reads, too: {doubt}."),
+            None => cause,
+        };
         let problem = format!("{own} finds no leader, so writes and linearizable reads fail there.");
-        finding("no-leader", Critical, [&problem, &cause, advice, "kvorum status"])
+        // If so many voters wait that the others are no quorum, starting members cannot help.
+        let waiting = self.voters().filter(|report| !report.waits_for.is_empty());
+        let command = match 2 * waiting.count() >= all.max(1) {
+            true => "kvorum recover",
+            false => "kvorum status",
+        };
+        finding("no-leader", Critical, [&problem, &cause, advice, command])
     }
 
     fn advice_without_quorum(&self) -> String {
@@ -240,6 +250,16 @@ impl Cluster<'_> {
         let (name, member) = (name(report), report.member.as_ref()?);
         if report.reach() != Reach::Unreachable {
             return None;
+        }
+        let severity = if is_learner(report) { Warning } else { Critical };
+        if !report.waits_for.is_empty() {
+            let texts: [&str; 4] = [
+                &format!("{name} runs, but takes no part in the cluster."),
+                &report.waits_for,
+                "Do what its message says, or read its log.",
+                "kvorum status",
+            ];
+            return finding("member-down", severity, texts);
         }
         if member.client_urls.is_empty() && is_learner(report) {
             let texts: [&str; 4] = [
@@ -270,11 +290,7 @@ impl Cluster<'_> {
             advice,
             "kvorum status",
         ];
-        finding(
-            "member-down",
-            if is_learner(report) { Warning } else { Critical },
-            texts,
-        )
+        finding("member-down", severity, texts)
     }
 
     fn unequal(&self) -> Option<Finding> {
@@ -734,6 +750,27 @@ mod tests {
             found[0].cause,
             "It grows by 256MiB an hour, and reaches the quota in 4 hours."
         );
+    }
+
+    #[test]
+    fn a_quota_that_all_members_reach_is_found_once() {
+        let mut reports = healthy();
+        for report in &mut reports {
+            report.quota_bytes = 1 << 30;
+        }
+        let found = findings_of(&reports);
+        assert!(found[0].cause.ends_with("The same holds for b, c."), "{found:?}");
+        assert_eq!(codes_of(found), "quota a");
+    }
+
+    #[test]
+    fn a_member_that_waits_is_not_called_stopped() {
+        let found = findings(|b| {
+            (b.status, b.reach) = (None, Reach::Unreachable.into());
+            b.waits_for = "its directory is empty".to_owned();
+        });
+        assert_eq!(found[0].problem, "b runs, but takes no part in the cluster.");
+        assert_eq!(found[0].cause, "its directory is empty");
     }
 
     #[test]

@@ -111,6 +111,7 @@ async fn search(
     );
     let mut query = Query::new(request.text);
     query.ignore_case = request.ignore_case;
+    query.beginning_bytes = request.value_bytes_max as usize;
     if request.in_keys || request.in_values {
         (query.in_keys, query.in_values) = (request.in_keys, request.in_values);
     }
@@ -129,6 +130,7 @@ async fn search(
                 excerpt,
                 excerpt_offset: offset as u64,
                 value_bytes: found.value_bytes as u64,
+                value: found.beginning,
             }
         });
         Ok(pb::SearchResponse {

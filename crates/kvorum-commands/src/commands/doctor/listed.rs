@@ -65,8 +65,7 @@ pub(super) async fn examine(args: &ClientArgs) -> Result<Examination, Failure> {
     if listed.is_empty() {
         all = examine_cluster(args, &client).await?;
     } else {
-        all.findings
-            .extend(strays(&answers).into_iter().map(|answer| no_answer(answer, "")));
+        all.findings.extend(strays(&answers).into_iter().map(no_answer));
     }
     for site in &listed {
         let client = identity.client(site.endpoints.clone(), args.timeout.unwrap_or(TIMEOUT))?;
@@ -92,10 +91,10 @@ async fn examine_cluster(args: &ClientArgs, client: &Client) -> Result<Examinati
     client.accept_status_login();
     let mut checkup = match client.inspect().checkup(Default::default()).await {
         Ok(checkup) => view::of_majority(args, client.endpoints(), checkup).await?,
-        Err(Error::Unavailable { message }) => {
+        Err(Error::Unavailable { .. }) => {
             let answers = status::ask(client.endpoints(), &args.identity()?, PROBE_TIMEOUT).await?;
             return Ok(Examination {
-                findings: answers.iter().map(|answer| no_answer(answer, &message)).collect(),
+                findings: answers.iter().map(no_answer).collect(),
                 ..Examination::default()
             });
         }

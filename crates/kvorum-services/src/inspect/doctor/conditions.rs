@@ -32,6 +32,14 @@ impl Cluster<'_> {
             .collect()
     }
 
+    /// Why the answering member refuses even local reads, if it was restarted and has found no leader since.
+    pub(super) fn own_doubt(&self) -> Option<String> {
+        let own = self.reports.iter().find(|report| id(report) == self.own_id)?;
+        let mut present = in_report(own).into_iter();
+        let doubt = present.find(|present| present.condition == Condition::CatchingUp)?;
+        self.explains(own, Condition::CatchingUp).then_some(doubt.detail)
+    }
+
     fn believes(&self, report: &MemberReport, condition: Condition) -> bool {
         match condition.row().scope {
             Scope::Member | Scope::Shared => true,

@@ -113,6 +113,27 @@ pub(super) fn explain(found: &mut Finding, report: &MemberReport, status: &Statu
     }
 }
 
+/// All members have the same keys, so they reach a quota together. The first finding of each severity names the others.
+pub(super) fn once_for_all_members(findings: Vec<Finding>) -> Vec<Finding> {
+    let is_quota = |found: &Finding| found.code == Condition::Quota.row().code && !found.member.is_empty();
+    let mut kept: Vec<(Finding, Vec<String>)> = Vec::new();
+    for found in findings {
+        let is_same =
+            |first: &Finding| is_quota(first) && is_quota(&found) && first.severity == found.severity;
+        match kept.iter().position(|(first, _)| is_same(first)) {
+            Some(at) => kept[at].1.push(found.member),
+            None => kept.push((found, Vec::new())),
+        }
+    }
+    let with_others = |(mut found, others): (Finding, Vec<String>)| {
+        if !others.is_empty() {
+            found.cause = format!("{} The same holds for {}.", found.cause, others.join(", "));
+        }
+        found
+    };
+    kept.into_iter().map(with_others).collect()
+}
+
 /// The commands after which a full cluster takes writes again, except for those of the prefix that filled it.
 fn way_back(report: &MemberReport, status: &StatusResponse) -> String {
     let used = status.db_bytes_in_use;
