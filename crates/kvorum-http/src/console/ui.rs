@@ -30,7 +30,7 @@ use tonic::body::Body;
 
 use self::callers::{Admitted, Callers, NO_SECRET};
 pub use self::callers::{CertificatePolicy, PublicOrigin};
-use self::calls::{Calls, Config};
+use self::calls::{Calls, Config, first_answer};
 use self::paths::Effect;
 pub use self::secret::UrlSecret;
 use super::demo::{self, Controls};
@@ -41,6 +41,8 @@ use crate::certificate;
 /// How long to wait for the response to a forwarded request. Longer than the console's own timeout, so the browser
 /// gives up first.
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long the member list waits for the names of the endpoints.
+const NAME_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum size of the body of a request, in bytes. This is enough for a large value in JSON.
 const BODY_MAX: usize = 4 << 20;
 /// The path prefix of forwarded requests.
@@ -81,6 +83,8 @@ struct Shared {
     names: Mutex<BTreeMap<String, String>>,
     /// Whether to show all members of the cluster, in addition to `endpoints`. The member list comes from an endpoint.
     discover: bool,
+    /// The last member list that was discovered.
+    listed: Mutex<Vec<Shown>>,
     calls: Calls,
 }
 
@@ -111,6 +115,7 @@ impl Ui {
             endpoints,
             names: Mutex::default(),
             discover,
+            listed: Mutex::default(),
             calls,
         };
         Ui {
@@ -282,32 +287,37 @@ impl Ui {
 }
 
 impl Shared {
-    /// The configuration of the first endpoint that responds; empty if none does.
+    /// The endpoints, and then the members that were last discovered through them.
+    fn sources(&self) -> Vec<String> {
+        let listed = self.listed.lock().expect("no panic while held");
+        let discovered = listed.iter().map(|member| &member.address);
+        let others = discovered.filter(|address| !self.endpoints.contains(address));
+        self.endpoints.iter().chain(others).cloned().collect()
+    }
+
+    /// The configuration of the first member that responds; empty if none does.
     async fn fetch_config(&self) -> Config {
-        for endpoint in &self.endpoints {
-            if let Ok(config) = self.calls.config(endpoint).await {
-                return config;
-            }
-        }
-        Config::default()
+        let sources = self.sources();
+        let asked = Vec::from_iter(sources.iter().map(|address| self.calls.config(address)));
+        first_answer(asked).await.unwrap_or_default()
     }
 
-    /// Whether the first endpoint that responds requires no login.
+    /// Whether the first member that responds requires no login.
     async fn is_open_to_all(&self) -> bool {
-        for endpoint in &self.endpoints {
-            if let Ok(requires_login) = self.calls.requires_login(endpoint).await {
-                return !requires_login;
-            }
-        }
-        false
+        let sources = self.sources();
+        let asked = Vec::from_iter(sources.iter().map(|address| self.calls.requires_login(address)));
+        first_answer(asked).await == Some(false)
     }
 
-    /// The members to show. These are the endpoints, plus the `listed` members of the cluster if `discover` is set.
+    /// The members to show. These are the endpoints, plus the members of the cluster if `discover` is set. If no member has
+    /// `listed` them, the last list counts.
     async fn members(&self, listed: Vec<Shown>) -> Vec<Shown> {
-        let mut members = if self.discover { listed } else { Vec::new() };
-        if !members.is_empty() {
-            self.learn_names(&members).await;
+        if self.discover && !listed.is_empty() {
+            // An endpoint that does not tell its name in time is shown under its address.
+            let _ = tokio::time::timeout(NAME_TIMEOUT, self.learn_names(&listed)).await;
+            *self.listed.lock().expect("no panic while held") = listed;
         }
+        let mut members = self.listed.lock().expect("no panic while held").clone();
         merge(
             &mut members,
             &self.endpoints,
@@ -335,8 +345,8 @@ impl Shared {
             let calls = self.calls.clone();
             asked.spawn(async move { (calls.name_of(&endpoint).await, endpoint) });
         }
-        for (name, endpoint) in asked.join_all().await {
-            if let Ok(name) = name {
+        while let Some(answer) = asked.join_next().await {
+            if let Ok((Ok(name), endpoint)) = answer {
                 let mut names = self.names.lock().expect("no panic while held");
                 names.insert(endpoint, name);
             }

@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use http::header::HOST;
 use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full, Limited};
@@ -23,6 +25,26 @@ use crate::hosts::host_name;
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum size of those responses, in bytes.
 const LIST_BYTES_MAX: usize = 1 << 20;
+
+/// How much earlier a member is asked than the next one.
+const HEAD_START: Duration = Duration::from_millis(200);
+
+/// The first success of calls to several members. The earlier ones are preferred, but a silent one does not hold up the others.
+pub(super) async fn first_answer<T>(calls: Vec<impl Future<Output = Result<T, String>>>) -> Option<T> {
+    let mut running = FuturesUnordered::new();
+    for call in calls {
+        running.push(call);
+        if let Ok(Some(Ok(answer))) = tokio::time::timeout(HEAD_START, running.next()).await {
+            return Some(answer);
+        }
+    }
+    while let Some(result) = running.next().await {
+        if let Ok(answer) = result {
+            return Some(answer);
+        }
+    }
+    None
+}
 
 /// A socket with or without TLS.
 trait Socket: AsyncRead + AsyncWrite + Unpin + Send {}
