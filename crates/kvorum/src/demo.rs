@@ -25,7 +25,7 @@ use clap::Args;
 use kvorum_cli::args::Identity;
 use kvorum_cli::failure::{self, Failure};
 use kvorum_cli::help::example;
-use kvorum_client::proto::v1::{Role, StatusResponse};
+use kvorum_client::proto::v1::{MemberSelector, Role, StatusResponse};
 use kvorum_commands::commands::{cert, status};
 use kvorum_commands::in_background;
 use kvorum_commands::signals::Signals;
@@ -120,6 +120,7 @@ async fn execute(args: DemoArgs) -> Result<(), Failure> {
         members,
         identity,
         leader: None,
+        awaits_recovery: false,
         revision: None,
         screen: Screen::new(),
     };
@@ -215,6 +216,8 @@ struct Demo {
     identity: Identity,
     /// Name and term of the leader that was last reported.
     leader: Option<(String, u64)>,
+    /// Whether members were empty since the last leader.
+    awaits_recovery: bool,
     /// The last known revision, and when it was read.
     revision: Option<(i64, Instant)>,
     screen: Screen,
@@ -415,6 +418,11 @@ impl Demo {
         // Without a backup, this could erase the only copy, and the empty members could bootstrap a new cluster.
         let verified = self.backup.verify_now().await;
         verified.map_err(|reason| format!("erased nothing: {reason}"))?;
+        // Empty members mean that no write was acknowledged since the last loss.
+        if !self.members.iter().any(|member| member.is_empty) {
+            let handed_over = self.make_first_member_lead().await;
+            handed_over.map_err(|reason| format!("erased nothing: {reason}"))?;
+        }
         let count = self.members.len() as u16;
         let first_lost = count - count / 2;
         for n in first_lost..=count {
@@ -433,16 +441,55 @@ impl Demo {
             self.backup.advice()
         );
 
-        // A recovery needs all members, so earlier failures end here.
-        for n in 1..=count {
-            if self.state(&self.members[usize::from(n - 1)]) != State::Running {
-                self.apply(Change::Restart, n).await?;
+        // A recovery needs all members.
+        self.end_failures().await?;
+        self.wait_for_restarts().await;
+        Ok(text)
+    }
+
+    /// The first member keeps its disk, and the recovery starts from it. As the leader, it has every acknowledged write.
+    async fn make_first_member_lead(&mut self) -> Result<(), String> {
+        self.end_failures().await?;
+        let (first, deadline) = (self.members[0].name.clone(), Instant::now() + START_TIMEOUT);
+        let client = self.identity.client(self.endpoints(), FIRST_STATUS_TIMEOUT);
+        let client = client.map_err(|failure| failure.to_string())?;
+        while Instant::now() < deadline {
+            let statuses: Option<Vec<_>> = self.ask(FIRST_STATUS_TIMEOUT).await.into_iter().collect();
+            if let Some(statuses) = statuses {
+                let id = statuses[0].member_id;
+                if statuses.iter().all(|status| status.leader_id == id) {
+                    return Ok(());
+                }
+                // It fails during an election, and the next round shows the result.
+                let _ = client
+                    .transfer_leadership(Some(MemberSelector {
+                        id,
+                        name: String::new(),
+                    }))
+                    .await;
+            }
+            sleep(START_POLL).await;
+        }
+        Err(format!(
+            "{first} has not caught up within {START_TIMEOUT:?}; try again"
+        ))
+    }
+
+    /// Lets all members run and reach each other.
+    async fn end_failures(&mut self) -> Result<(), String> {
+        for n in 1..=self.members.len() as u16 {
+            let changes: &[Change] = match self.state(&self.members[usize::from(n - 1)]) {
+                State::Killed => &[Change::Restart],
+                State::Paused | State::CutOff => &[Change::Resume, Change::Reconnect],
+                State::Running | State::Empty => &[],
+            };
+            for change in changes {
+                self.apply(*change, n).await?;
             }
         }
         self.probing = JoinSet::new();
         self.console.show_pause(None);
-        self.wait_for_restarts().await;
-        Ok(text)
+        Ok(())
     }
 
     /// A recovery that began before its member was up would take that member's directory, and the member would end.
@@ -654,6 +701,12 @@ impl Demo {
             }
             self.leader = leader;
         }
+        if self.leader.is_some() && self.awaits_recovery && !states.contains(&State::Empty) {
+            // The recovered cluster begins a new backup.
+            self.awaits_recovery = false;
+            self.backup.start_verifying();
+        }
+        self.awaits_recovery |= states.contains(&State::Empty);
         let revision = statuses.iter().flatten().map(|s| s.revision).max();
         let now = Instant::now();
         let rate = match (self.revision, revision) {
