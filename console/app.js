@@ -1,18 +1,21 @@
 // The frame of the page: navigation, the state of the cluster, the current view, and dialogs.
 
-import { hasNoLeader, needsLogin, summary } from "./api/cluster.js";
+import { hasNoLeader, isAllSilent, needsLogin } from "./api/cluster.js";
+import { summary } from "./api/findings.js";
 import { isStatusToken, useSecret } from "./api/member.js";
 import { startPolling } from "./api/poll.js";
-import { logOut } from "./api/session.js";
+import { unsaved, watchLogin } from "./api/session.js";
 import { changeSettings, isReadOnly, refreshes, state, update, updates } from "./api/state.js";
+import { clock } from "./lib/format.js";
 import { currentRoute, link } from "./lib/route.js";
-import { closeDialog, openDialog, overlay, toast } from "./ui/dialog.js";
+import { openDialog, overlay } from "./ui/dialog.js";
+import { AskBeforeLeaving, guardClicks } from "./ui/guards.js";
 import { Component, changed, html, render } from "./ui/html.js";
 import { icon } from "./ui/icons.js";
-import { badge, empty, notice, skeleton } from "./ui/parts.js";
+import { badge, empty, notice, skeleton, withCode } from "./ui/parts.js";
 import { Access } from "./views/access.js";
 import { Keys } from "./views/keys.js";
-import { Login, LoginAgain } from "./views/login.js";
+import { Login, logOutButton } from "./views/login.js";
 import { Overview } from "./views/overview.js";
 import { writerNotice } from "./views/overview/sites.js";
 import { Raft } from "./views/raft.js";
@@ -49,24 +52,26 @@ const Sidebar = () => html`
     </nav>
     <div class="account">
       ${state.session && html`
-        <p class="user"><strong>${state.session.user}</strong>
-          <button type="button" onClick=${logOut}>Log out</button></p>`}
+        <p class="user"><strong>${state.session.user}</strong>${logOutButton()}</p>`}
       <button type="button" onClick=${() => openDialog(html`<${Settings} />`)}>${icon("settings")}Settings</button>
     </div>
   </header>`;
 
 /** @param {{ title: string }} props */
 function Heading({ title }) {
-  const { tone, text } = summary();
+  const { tone, text, worst } = summary();
+  const lastAt = Math.max(0, ...[...state.probes.values()].map(({ at }) => at));
   return html`
     <div class="heading">
       <h1>${title}</h1>
       ${state.config?.demo && badge("info", "demo")}${isReadOnly() && badge("", "read-only")}
-      <p class="summary ${tone}" role="status">${text}</p>
+      <p class="summary ${tone}" role="status">
+        ${text}${!state.settings.interval && lastAt > 0 && ` · as of ${clock(lastAt)}`}</p>
       <label class="refresh">Refresh <select onChange=${changed(chooseInterval)}>
         ${INTERVALS.map(([name, ms]) =>
           html`<option value=${ms} selected=${ms === state.settings.interval}>${name}</option>`)}
       </select></label>
+      ${worst && html`<a class="worst ${tone}" href="#/">${withCode(worst.problem)}</a>`}
     </div>`;
 }
 
@@ -75,7 +80,7 @@ function Body({ View }) {
   if (!state.config)
     return state.configError ? empty("bad", "Cannot read the list of members", "The page keeps trying.") : skeleton();
   if (!View) return empty("search", "There is no such page", html`<a href="#/">Go to the overview</a>`);
-  if (needsLogin() && !state.wasOpen) return html`<div class="card welcome"><h2>Log in</h2><${Login} /></div>`;
+  if (needsLogin()) return html`<div class="card welcome"><h2>Log in</h2><${Login} /></div>`;
   const limit = isStatusToken(state.session?.token)
     ? "Until then, your login shows the state of the members, but no keys."
     : "This page shows one member's own data, which may be out of date.";
@@ -83,6 +88,9 @@ function Body({ View }) {
     ${hasNoLeader() && View !== Raft &&
       notice("bad", html`<strong>The cluster has no leader.</strong> Writes fail until a majority of the members
       ${" "}can reach each other. ${limit}`)}
+    ${isAllSilent() && View !== Overview &&
+      notice("bad", html`<strong>No member answers.</strong> This page shows what it has loaded before, which may be
+      ${" "}out of date. <a href="#/">The overview</a> says what to do.`)}
     ${writerNotice()}
     <${View} key=${state.epoch} params=${currentRoute().params} />`;
 }
@@ -94,15 +102,25 @@ class App extends Component {
     updates.subscribe(() => {
       this.forceUpdate();
       document.documentElement.dataset.theme = state.settings.theme;
-      if (this.epoch === state.epoch) return;
-      // Dialogs show what the previous user has read.
-      this.epoch = state.epoch;
-      closeDialog();
-      toast(null);
+      this.followLogin();
     });
+    watchLogin();
+    guardClicks();
     addEventListener("hashchange", () => this.navigate());
     update({ view: currentRoute().view });
     startPolling();
+  }
+
+  /** Dialogs show what the last login has read. An unsaved edit returns when its user can go on. */
+  followLogin() {
+    if (this.epoch !== state.epoch) {
+      this.epoch = state.epoch;
+      Object.assign(overlay, { dialog: null, toast: null });
+    }
+    const { kept } = unsaved;
+    if (!kept || needsLogin()) return;
+    unsaved.kept = null;
+    openDialog(kept);
   }
 
   navigate() {
@@ -126,7 +144,7 @@ class App extends Component {
         <div class="toasts" role="status">${overlay.toast}</div>
       </main>
       <div>${overlay.dialog}</div>
-      ${state.wasOpen && needsLogin() && html`<${LoginAgain} />`}`;
+      ${unsaved.kept && html`<${AskBeforeLeaving} />`}`;
   }
 }
 

@@ -1,5 +1,6 @@
 // The beginnings of the values in a page of a folder. A value is read again only after it has changed.
 
+import { BEGINNING_BYTES } from "../lib/secrets.js";
 import { read } from "./gateway.js";
 import { versionsOf } from "./history.js";
 import { Range } from "./messages.js";
@@ -11,7 +12,6 @@ import { Range } from "./messages.js";
  * @typedef {Map<string, Beginning>} Beginnings by their keys
  */
 
-const BEGINNING_BYTES = 512;
 /** A range returns whole values, so each larger one is read by a call that shortens it. */
 const WHOLE_BYTES_MAX = 8192;
 /** After this time, the remaining values wait for the next refresh, so that they do not hold up the names. */

@@ -1,22 +1,49 @@
-// The members and the health of the cluster, from the page's own probes and from the checkup of one member.
+// What the page knows about the members. It has two sources: its own probe of each member, and the checkup of one member,
+// which asks the others. A fact counts only while it is fresh, and of two facts about a member the newer one wins.
 
-import { listed, plural } from "../lib/format.js";
+import { PROBE_TIMEOUT } from "./member.js";
 import { endpoints, state } from "./state.js";
 
 /**
  * @typedef {import("./member.js").Metrics} Metrics
  * @typedef {import("./state.js").Report} Report
- * @typedef {object} Member
- * @property {string} name
- * @property {string} address
- * @property {string | null} base `null` if the page has no address for it
- * @property {string} role a Raft role, or `learner`, `down`, `locked` or `connecting`
- * @property {Metrics | undefined} metrics
- * @property {Report | undefined} report
- * @property {import("./state.js").Probe | undefined} probe
+ * @typedef {import("./state.js").Probe} Probe
+ * @typedef {{ name: string, address: string, base: string | null }} Route `base` is `null` if the page cannot call it
+ * @typedef {"up" | "leaderless" | "waiting" | "silent" | "locked" | "unchecked"} Standing A member that is `up` knows the
+ *   leader. One that is `waiting` runs, but serves no clients. One that is `locked` wants a login.
+ * @typedef {object} Facts
+ * @property {Standing} standing
+ * @property {Metrics | undefined} metrics of a member that is up or leaderless
+ * @property {Report | undefined} report missing if it is old, or older than a change that the probes have seen
+ * @property {Probe | undefined} probe missing if it is old
+ * @typedef {Route & Facts} Member
  */
 
-const addressOf = (url = "") => url.replace(/^\w+:\/\//, "");
+/** A fact is fresh for one refresh interval and this time, in which the next probe ends. */
+const GRACE_MS = PROBE_TIMEOUT + 1000;
+
+/**
+ * While the refresh is paused, the page keeps its last facts, and the heading tells their time.
+ * @param {number} at
+ */
+const isFresh = (at) => !state.settings.interval || Date.now() - at < state.settings.interval + GRACE_MS;
+
+/** @param {string | null} base */
+function freshProbe(base) {
+  const probe = base === null ? undefined : state.probes.get(base);
+  return probe && isFresh(probe.at) ? probe : undefined;
+}
+
+/** Whether any member has just told the page its state. */
+export const isAnswering = () => [...state.probes.keys()].some((base) => freshProbe(base)?.metrics);
+
+/** The checkup, unless it is old. */
+export function currentCheckup() {
+  const { checkup, checkupError } = state;
+  return checkup && !checkupError && isFresh(checkup.at) && isAnswering() ? checkup : null;
+}
+
+const addressOf = (url = "") => url.replace(/^\w+:\/\//, "").replace(/\/$/, "");
 
 /** @param {string} id */
 export const nameOf = (id) => state.checkup?.members.find(({ member }) => member.id === id)?.member.name ?? "";
@@ -30,6 +57,7 @@ function reportedMetrics(report) {
   const { role, term, leader_id, commit_index, applied_index, last_index, last_term } = report.status;
   return {
     name: report.member.name,
+    peers: [],
     leader: nameOf(leader_id),
     role: role.replace(/^ROLE_(PRE_)?/, "").toLowerCase(),
     term,
@@ -45,7 +73,7 @@ function reportedMetrics(report) {
  * @param {string} name
  */
 const metricsThroughBalancer = (name) =>
-  [...state.balanced].map((base) => state.probes.get(base)?.metrics).find((metrics) => metrics?.name === name);
+  [...state.balanced].map((base) => freshProbe(base)?.metrics).find((metrics) => metrics?.name === name);
 
 /**
  * Notes a balancer: another member of the cluster has answered at the address of this one.
@@ -75,31 +103,82 @@ function withoutBalancer(endpoint) {
 }
 
 /**
- * @param {{ name: string, address: string, base: string | null }} endpoint
- * @returns {Member}
+ * The addresses that the page has, each under the name that it has last answered with.
+ * @returns {Route[]}
  */
-function describe({ name: givenName, address, base }) {
-  const probe = base === null ? undefined : state.probes.get(base);
-  const name = probe?.name ?? givenName;
-  const report = state.checkup?.members.find(({ member }) => member.name === name);
-  // The browser may have no route to a member that is well.
-  const metrics = probe?.metrics ?? reportedMetrics(report) ?? metricsThroughBalancer(name);
-  const isLearner = metrics && report?.member.suffrage === "SUFFRAGE_LEARNER";
-  const silence = probe?.error?.failure === "login" ? "locked" : probe || base === null ? "down" : "connecting";
-  return { name, address, base, probe, report, metrics, role: isLearner ? "learner" : (metrics?.role ?? silence) };
+const routes = () =>
+  endpoints()
+    .map(withoutBalancer)
+    .map((route) => ({ ...route, name: (route.base !== null && state.probes.get(route.base)?.name) || route.name }));
+
+/** The members as the cluster lists them. The page's own list counts only until a member answers. */
+function roster() {
+  if (state.checkup)
+    return state.checkup.members.map(({ member }) => ({ name: member.name, address: addressOf(member.client_urls[0]) }));
+  const told = [...state.probes.values()].find(({ metrics }) => metrics)?.metrics;
+  const names = told ? [told.name, ...told.peers].sort() : routes().map(({ name }) => name);
+  return [...new Set(names)].map((name) => ({ name, address: "" }));
 }
 
+/**
+ * @param {Route} route
+ * @param {{ name: string, address: string }} member
+ */
+const leadsTo = (route, { name, address }) => route.name === name || route.address === address;
+
+/** The addresses of the page's list that lead to no member of the cluster. */
+export function strays() {
+  const listed = roster();
+  const others = routes().filter((route) => !listed.some((member) => leadsTo(route, member)));
+  return others.map((route) => ({ ...route, probe: freshProbe(route.base) }));
+}
+
+/**
+ * Why there are no metrics of a member.
+ * @param {Probe | undefined} probe
+ * @param {Report | undefined} report
+ * @returns {Standing}
+ */
+function absence(probe, report) {
+  if (probe?.error?.failure === "unavailable" || report?.waits_for) return "waiting";
+  if (probe?.error?.failure === "login") return "locked";
+  // The browser may have no route to a member that is well, which the first checkup will tell.
+  const isCheckupAwaited = !state.checkup && !state.checkupError && isAnswering();
+  return report || (probe && !isCheckupAwaited) ? "silent" : "unchecked";
+}
+
+/**
+ * @param {{ name: string, address: string }} listed
+ * @param {Route[]} all
+ */
+function factsOf(listed, all) {
+  const { name } = listed;
+  const own = all.filter((route) => leadsTo(route, listed));
+  const route = own.find(({ base }) => freshProbe(base)?.metrics) ?? own.at(0) ?? { ...listed, base: null };
+  const probe = freshProbe(route.base);
+  const checkup = currentCheckup();
+  const isNewer = checkup && checkup.askedAt >= (probe?.since ?? 0);
+  const report = isNewer ? checkup.members.find(({ member }) => member.name === name) : undefined;
+  const isRefusing = probe?.error?.failure === "unavailable";
+  const metrics = isRefusing ? undefined : (probe?.metrics ?? reportedMetrics(report) ?? metricsThroughBalancer(name));
+  return { ...route, name, probe, report, metrics };
+}
+
+/** @returns {Member[]} */
 export function members() {
-  const called = endpoints().map(withoutBalancer).map(describe);
-  const others = (state.settings.members ? [] : (state.checkup?.members ?? []))
-    .filter(({ member }) => !called.some(({ name }) => name === member.name))
-    .map(({ member }) => describe({ name: member.name, address: addressOf(member.client_urls[0]), base: null }));
-  return [...called, ...others];
+  const known = routes();
+  const all = roster().map((listed) => factsOf(listed, known));
+  const { leader } = leadership(all);
+  return all.map((facts) => {
+    const { metrics, probe, report } = facts;
+    if (!metrics) return { ...facts, standing: absence(probe, report) };
+    return { ...facts, standing: leader && metrics.leader === leader ? "up" : "leaderless" };
+  });
 }
 
 /**
  * The leader of the newest term that any member names.
- * @param {Member[]} all
+ * @param {{ metrics: Metrics | undefined }[]} all
  */
 export function leadership(all) {
   const up = all.flatMap(({ metrics }) => metrics ?? []);
@@ -112,32 +191,23 @@ export function hasNoLeader() {
   return all.some(({ metrics }) => metrics) && !leadership(all).leader;
 }
 
+/** Whether the page has asked, and has no sign of life from any member. */
+export function isAllSilent() {
+  const standings = members().map(({ standing }) => standing);
+  const isAwaited = endpoints().some(({ base }) => !freshProbe(base));
+  return !isAwaited && standings.every((standing) => standing === "silent" || standing === "unchecked");
+}
+
+/**
+ * What a member that waits gives as its reason.
+ * @param {Member} member
+ */
+export const reasonOf = ({ report, probe }) => report?.waits_for || (probe?.error?.message ?? "");
+
 /** One member rejects tokens from before its restart. That is no reason to ask while the others accept them. */
 export function needsLogin() {
   const probes = endpoints().map(({ base }) => state.probes.get(base));
   const isLockedOut =
     probes.some((probe) => probe?.error?.failure === "login") && !probes.some((probe) => probe?.metrics);
   return state.isLoginWanted || (isLockedOut && (!state.session || probes.every(Boolean)));
-}
-
-/** The cluster in one line. */
-export function summary() {
-  if (state.configError) return { tone: "bad", text: `Cannot read the list of members: ${state.configError}` };
-  const all = members();
-  const up = all.filter(({ metrics }) => metrics).length;
-  if (!up && needsLogin()) return { tone: "warn", text: "Log in to see this cluster" };
-  if (!all.length || all.some(({ role }) => role === "connecting")) return { tone: "", text: "Connecting …" };
-  if (!up) return { tone: "bad", text: "No member answers" };
-  // Behind a proxy, only the checkup tells of the other members.
-  const isCheckupAwaited = !state.checkup && !state.checkupError && !needsLogin();
-  if (up < all.length && isCheckupAwaited) return { tone: "", text: "Connecting …" };
-  const { term, leader } = leadership(all);
-  const text = `${up} of ${plural(all.length, "member")} up`;
-  if (!leader) return { tone: "bad", text: `${text} · no leader` };
-  const apart = all.filter(({ metrics }) => metrics && metrics.leader !== leader).map(({ name }) => name);
-  const rest = apart.length ? `, without ${listed(apart)}` : "";
-  return {
-    tone: up === all.length && !rest ? "good" : "warn",
-    text: `${text} · ${leader} leads in term ${term}${rest}`,
-  };
 }

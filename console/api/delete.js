@@ -2,7 +2,7 @@
 
 import { write } from "./gateway.js";
 import { deleteOp, rangeOf } from "./keys.js";
-import { CallError } from "./member.js";
+import { isTooLarge } from "./member.js";
 import { Deletion } from "./messages.js";
 
 /**
@@ -48,8 +48,7 @@ export async function deleteKeys(keys, seenAt, progress) {
   try {
     answer = await write("kv/txn", { success }, Deletion);
   } catch (error) {
-    const isTooLarge = error instanceof CallError && !error.isUncertain && /too many|large/i.test(error.message);
-    if (!isTooLarge || keys.length === 1) throw error;
+    if (!isTooLarge(error) || keys.length === 1) throw error;
     const half = Math.ceil(keys.length / 2);
     await deleteKeys(keys.slice(0, half), seenAt, progress);
     await deleteKeys(keys.slice(half), seenAt, progress);

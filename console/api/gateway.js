@@ -1,9 +1,9 @@
 // Calls to the JSON gateway of whichever member can answer them.
 
-import { hasNoLeader, leadership, members } from "./cluster.js";
-import { CallError, call, isStatusToken } from "./member.js";
+import { hasNoLeader, isAnswering, leadership, members } from "./cluster.js";
+import { CallError, PROBE_TIMEOUT, call, failureOf, isStatusToken } from "./member.js";
 import { decode } from "./messages.js";
-import { endpoints, isReadOnly, state, update, writesGoElsewhere } from "./state.js";
+import { endpoints, isReadOnly, noteProbe, state, update, updates, writesGoElsewhere } from "./state.js";
 
 /** @type {Set<{ base: string, controller: AbortController }>} */
 const runningReads = new Set();
@@ -17,22 +17,38 @@ const READS_OF_KEYS = ["list", "search", "usage", "moment", "versions", "changes
 function candidates() {
   const { leader } = leadership(members());
   const rank = (/** @type {string} */ base) => {
-    const probe = state.probes.get(base);
+    const { metrics, error } = state.probes.get(base) ?? {};
+    if (metrics) return leader && metrics.leader === leader ? 0 : 1;
     // Behind a proxy, the browser may have a route only to the server of the page.
-    if (!probe?.metrics) return (probe ? 4 : 2) + Number(base.includes("://"));
-    return leader && probe.metrics.leader === leader ? 0 : 1;
+    const detour = Number(base.includes("://"));
+    return detour + (error?.failure === "login" ? 2 : !error ? 4 : error.failure === "unreachable" ? 8 : 6);
   };
   return endpoints()
     .map(({ base }) => base)
     .sort((a, b) => rank(a) - rank(b));
 }
 
+/** Waits for the first probe that a member answers, so that no call begins with a silent one. */
+async function firstSignOfLife() {
+  const isAwaited = () => {
+    const probes = endpoints().map(({ base }) => state.probes.get(base));
+    return probes.includes(undefined) && !probes.some((probe) => probe?.metrics || probe?.error?.failure === "login");
+  };
+  if (!isAwaited()) return;
+  const { promise, resolve } = Promise.withResolvers();
+  const unsubscribe = updates.subscribe(() => isAwaited() || resolve(null));
+  const timer = setTimeout(resolve, PROBE_TIMEOUT);
+  await promise;
+  unsubscribe();
+  clearTimeout(timer);
+}
+
 /**
- * Moves the reads that wait for a silent member to another one.
+ * Moves the reads that wait for a silent member to another one, if there is one.
  * @param {string} base
  */
 export function abandonReads(base) {
-  if (![...state.probes.values()].some(({ metrics }) => metrics)) return;
+  if (!isAnswering()) return;
   for (const read of runningReads) if (read.base === base) read.controller.abort();
 }
 
@@ -72,9 +88,7 @@ async function callAny(path, options, signal) {
     } catch (error) {
       if (!(error instanceof CallError) || !TELLING.includes(error.failure)) throw error;
       // The next attempt of the user should not go to the same member.
-      if (error.isUncertain && error.failure === "unreachable") {
-        state.probes.set(base, { name: state.probes.get(base)?.name, error, since: Date.now() });
-      }
+      if (error.isUncertain && error.failure === "unreachable") noteProbe(base, { error }, Date.now());
       if (error.isUncertain) throw error;
       if (!telling || TELLING.indexOf(error.failure) > TELLING.indexOf(telling.failure)) telling = error;
       // Without a leader, every member would wait as long for the same answer.
@@ -100,6 +114,7 @@ const DEADLINE = { "grpc-timeout": "8S" };
  * @param {Record<string, string>} [metadata]
  */
 export async function read(path, json, shape, signal, metadata) {
+  await firstSignOfLife();
   const headers = { ...DEADLINE, ...metadata };
   const local = { ...headers, "kvorum-consistency": "local" };
   const options = hasNoLeader()
@@ -119,12 +134,27 @@ export async function authenticate(name, password) {
   const path = "auth/authenticate";
   const headers = { ...DEADLINE, "Grpc-Metadata-Kvorum-Status-Login": "true" };
   const options = { json: { name, password }, headers, session: null };
+  await firstSignOfLife();
   const first = await callAny(path, options);
   const running = candidates().filter((base) => state.probes.get(base)?.error?.failure !== "unreachable");
   if (!isStatusToken(first.token) || running.length < 2) return String(first.token);
   // That member may only be cut off from the others.
   const answers = await Promise.all(running.map((base) => callOne(base, path, options).catch(() => first)));
   return String((answers.find(({ token }) => !isStatusToken(token)) ?? first).token);
+}
+
+/**
+ * Ends the token of a login at all members. Resolves to `false` if it may still be valid although the members could end it.
+ * @param {import("./member.js").Session} session
+ */
+export async function endToken(session) {
+  if (isStatusToken(session.token)) return true;
+  for (const base of candidates()) {
+    const options = { method: "POST", headers: DEADLINE, session };
+    const failure = await call(base, "/v1/logout", options).then(() => null, failureOf);
+    if (failure !== "unreachable" && failure !== "unavailable") return true;
+  }
+  return false;
 }
 
 /**

@@ -1,6 +1,7 @@
 // The past of keys: moments, recent changes, and undo.
 
 import { time } from "../lib/format.js";
+import { BEGINNING_BYTES } from "../lib/secrets.js";
 import { read, write } from "./gateway.js";
 import { failureOf } from "./member.js";
 import { Changes, Moment, Undo, Versions } from "./messages.js";
@@ -10,13 +11,15 @@ import { Changes, Moment, Undo, Versions } from "./messages.js";
  * @typedef {typeof import("./messages.js").UndoStep} UndoStep
  * @typedef {{ revision: number, time_ms: number, puts: number, deletes: number, examples: Version[] }} Change
  * @typedef {{ prefix: string, to: number, until: number, revision?: number, force?: boolean,
- *   is_key?: boolean, includeLeased?: boolean }} UndoJob
+ *   includeLeased?: boolean }} UndoJob
  * @typedef {object} UndoResult
  * @property {number} revision
  * @property {Record<string, number>} counts by verdict
  * @property {Record<string, Record<string, number>>} actions counts by action, then by verdict
  * @property {UndoStep[]} reverts
  * @property {UndoStep[]} others
+ * @property {Set<number>} revisions the first few that wrote the present versions, and one more if there are others
+ * @property {number} expiring how many keys would get back a lease that has not ended
  * @property {boolean} [hasLeased] some key has a live lease
  * @property {boolean} [isRepeated] a page was sent again; keys that its first attempt reverted are not counted
  */
@@ -26,12 +29,25 @@ const EXAMPLES_MAX = 3;
 const STEPS_SHOWN = 50;
 /** For how long a page of an undo is tried again, and the pause between two attempts, in ms. */
 const [RETRY_FOR, RETRY_PAUSE] = [15000, 300];
-/** How much of a value a list shows. */
-const PREVIEW_BYTES = 80;
+/** A time of day may be this far ahead and still mean today, as for the commands, in ms. */
+const CLOCK_TOLERANCE = 60000;
+/** So many revisions of an undo are searched for changes outside its folder. */
+const REVISIONS_CHECKED = 20;
 /** @type {Record<string, number>} */
 const UNIT_MS = { s: 1000, m: 60000, h: 3600000, d: 86400000 };
 const REVISION = /^(?:(?:at )?revision )?([1-9]\d{0,14}|[1-9]\d{0,2}(?:,\d{3}){1,4})(?: \(.*\))?$/i;
 const AGO = /^(\d+(?:\.\d+)?) *(s|secs?|seconds?|m|mins?|minutes?|h|hours?|d|days?)(?: +ago)?$/i;
+
+/**
+ * When the clock has last shown a time such as `14:05`.
+ * @param {string} text
+ */
+function lastTimeOfDay(text) {
+  const day = new Date();
+  const at = () => Date.parse(`${day.toDateString()} ${text}`);
+  if (at() > Date.now() + CLOCK_TOLERANCE) day.setDate(day.getDate() - 1);
+  return at();
+}
 
 /**
  * The revision that a user means by `1234`, `10 minutes ago`, `14:05` or `2030-01-31 14:05`, in local time.
@@ -45,8 +61,9 @@ export function momentOf(text, signal) {
   if (revision) return ask({ revision: revision[1].replace(/,/g, "") });
   const ago = AGO.exec(text);
   if (ago) return ask({ ago_ms: Math.round(Number(ago[1]) * UNIT_MS[ago[2][0].toLowerCase()]) });
-  const dated = /^\d\d?:\d\d(:\d\d)?$/.test(text) ? `${new Date().toDateString()} ${text}` : null;
-  const time_ms = Date.parse(dated ?? (/^\d{4}-\d\d-\d\d[ T]\d/.test(text) ? text.replace(" ", "T") : ""));
+  const time_ms = /^\d\d?:\d\d(:\d\d)?$/.test(text)
+    ? lastTimeOfDay(text)
+    : Date.parse(/^\d{4}-\d\d-\d\d[ T]\d/.test(text) ? text.replace(" ", "T") : "");
   if (time_ms > 0) return ask({ time_ms });
   throw new Error(`“${text}” is not a revision or a time: write 1234, 10 minutes ago, 14:05 or 2030-01-31 14:05`);
 }
@@ -102,7 +119,7 @@ async function changesIn(prefix, after, revision, signal) {
       revision,
       start: btoa(start),
       limit: 5000,
-      value_bytes_max: PREVIEW_BYTES,
+      value_bytes_max: BEGINNING_BYTES,
     };
     const page = await read("kvorum/changes", request, Changes, signal);
     for (const version of page.changes) {
@@ -193,7 +210,7 @@ export async function undo(mode, { includeLeased, ...job }, signal, onProgress) 
   const metadata = includeLeased ? { "kvorum-include-leased": "true" } : undefined;
   /** @type {UndoResult} */
   const result = { revision: job.revision ?? 0, counts: {}, actions: { restore: {}, revert: {}, delete: {} },
-    reverts: [], others: [] };
+    reverts: [], others: [], revisions: new Set(), expiring: 0 };
   let start = "";
   do {
     if (signal.aborted) throw new Error("stopped");
@@ -202,16 +219,17 @@ export async function undo(mode, { includeLeased, ...job }, signal, onProgress) 
       prefix: btoa(job.prefix),
       revision: result.revision,
       start: btoa(start),
-      value_bytes_max: PREVIEW_BYTES,
+      value_bytes_max: BEGINNING_BYTES,
     };
     const page = await (mode === "plan"
       ? read("kvorum/plan-undo", request, Undo, signal, metadata)
-      : job.revision && !job.is_key
-        ? applyPage(request, metadata, signal, () => (result.isRepeated = true))
-        : write("kvorum/undo", request, Undo, metadata));
+      : applyPage(request, metadata, signal, () => (result.isRepeated = true)));
     result.revision ||= page.revision;
     for (const step of page.steps) {
-      if (isLeased(step.difference.after)) {
+      const { before, after } = step.difference;
+      if (after && result.revisions.size <= REVISIONS_CHECKED) result.revisions.add(after.revision);
+      if (isLeased(before) && step.verdict !== "LEASE_ENDED") result.expiring += 1;
+      if (isLeased(after)) {
         result.hasLeased = true;
         // The protocol has no verdict for a key that its lease protects.
         step.verdict ||= "LEASED";
@@ -226,4 +244,23 @@ export async function undo(mode, { includeLeased, ...job }, signal, onProgress) 
     start = page.next;
   } while (start);
   return result;
+}
+
+/**
+ * The keys outside a prefix that the revisions of a plan have changed as well, as a rename does.
+ *
+ * @param {string} prefix
+ * @param {UndoResult} plan
+ * @param {AbortSignal} signal
+ * @returns {Promise<{ keys: string[], isComplete: boolean }>}
+ */
+export async function changedOutside(prefix, { revisions }, signal) {
+  const [keys, checked] = [new Set(), [...revisions].slice(0, REVISIONS_CHECKED)];
+  let isComplete = checked.length === revisions.size;
+  for (const revision of checked) {
+    const page = await read("kvorum/changes", { after: revision - 1, revision, limit: 10000 }, Changes, signal);
+    for (const { key } of page.changes) if (!key.startsWith(prefix)) keys.add(key);
+    isComplete &&= !page.next;
+  }
+  return { keys: [...keys].sort(), isComplete };
 }

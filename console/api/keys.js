@@ -45,17 +45,20 @@ export async function getKey(key, signal, known) {
 }
 
 /**
- * Applies `operation` if the key is still at `revision`. Otherwise `current` is what the key holds now.
+ * Gives a key a state if it is still at `revision`. Otherwise `current` is what the key holds now. It also `isDone` if
+ * that is the wanted state, which an earlier attempt with an unknown outcome may have written.
  *
  * @param {string} key
  * @param {number} revision
- * @param {object} operation
- * @returns {Promise<{ succeeded: boolean, current: KeyValue | null }>}
+ * @param {{ value: string, lease: string } | null} wanted `null` deletes the key
+ * @returns {Promise<{ isDone: boolean, current: KeyValue | null }>}
  */
-export async function swap(key, revision, operation) {
+export async function swap(key, revision, wanted) {
+  const operation = wanted ? putOp({ key, ...wanted }) : deleteOp(key);
   const txn = { compare: [isAt(key, revision)], success: [operation], failure: [getOp(key)] };
   const { succeeded, responses } = await write("kv/txn", txn, Txn);
-  return { succeeded, current: responses[0]?.response_range.kvs[0] ?? null };
+  const current = responses[0]?.response_range.kvs.at(0) ?? null;
+  return { isDone: succeeded || (current?.value === wanted?.value && current?.lease === wanted?.lease), current };
 }
 
 /**

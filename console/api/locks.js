@@ -1,6 +1,7 @@
 // Locks and elections, as etcd's clients and the members keep them: each caller has the key `NAME/LEASE`, with its
 // lease in hex. The oldest key below `NAME/` holds the lock, or is the leader; the others wait, the oldest first.
 
+import { BEGINNING_BYTES } from "../lib/secrets.js";
 import { read } from "./gateway.js";
 import { versionsOf } from "./history.js";
 import { countKeys, rangeOf } from "./keys.js";
@@ -13,7 +14,6 @@ import { Range } from "./messages.js";
 
 /** The member reads all keys of a folder to find the oldest. */
 const SORTED_MAX = 100000;
-const VALUE_BYTES = 80;
 
 /**
  * The folder of the lock that a key belongs to; `null` for another key.
@@ -34,7 +34,7 @@ export function lockOf(key, lease) {
 async function describe(record, signal) {
   // The order is useful without these, and a member may lack the call or the version.
   const at = (/** @type {number} */ revision) =>
-    versionsOf(record.key, { revision, limit: 1, value_bytes_max: VALUE_BYTES }, signal).then(
+    versionsOf(record.key, { revision, limit: 1, value_bytes_max: BEGINNING_BYTES }, signal).then(
       ({ versions }) => versions.at(0),
       () => undefined,
     );

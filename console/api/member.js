@@ -18,8 +18,10 @@ import { keptSecret } from "../lib/storage.js";
  * @property {boolean} [isWrite]
  */
 
-/** A member that has not answered for so long counts as down, in ms. */
-const PROBE_TIMEOUT = 2000;
+/** A member that has not answered for so long is silent, in ms. */
+export const PROBE_TIMEOUT = 2000;
+/** A member that is not ready gives up in time to say why. */
+const PROBE_DEADLINE = { "grpc-timeout": "1S" };
 /** How long other calls may take, in ms. The member gives up earlier and says why. */
 const CALL_TIMEOUT = 10000;
 /** What a member without a leader shows to a user whose login it has checked alone. */
@@ -61,6 +63,12 @@ export const failureOf = (error) => (error instanceof CallError ? error.failure 
 export const messageOf = (error) => (error instanceof Error ? error.message : String(error));
 
 /**
+ * Whether a request was refused for its size, by a member or by a proxy.
+ * @param {unknown} error
+ */
+export const isTooLarge = (error) => error instanceof CallError && !error.isUncertain && /too many|large/i.test(error.message);
+
+/**
  * @param {Response} response
  * @param {string} message
  * @param {Options} options
@@ -87,6 +95,8 @@ function refusal({ status, headers }, message, { session, isWrite = false }) {
   const text = message.replace(/^(etcdserver|kvorum): /, "");
   if (status === 404 && message === "Not Found")
     return new CallError("unsupported", "the member does not know this call");
+  if (status >= 502 && headers.get("content-type")?.startsWith("text/html"))
+    return new CallError("unreachable", `cannot reach the member: a proxy answers ${status}`, isUncertain);
   // 502 comes from a proxy, such as `kvorum ui`.
   if (status === 502) return new CallError("unreachable", `cannot reach the member: ${text}`, isUncertain);
   if (status === 404) return new CallError("missing", text);
@@ -147,7 +157,10 @@ export async function call(base, path, options) {
   let response, text;
   try {
     const body = json ? JSON.stringify(json) : undefined;
-    response = await fetch(urlOf(base, path), { method, headers, body, cache: "no-store", signal: controller.signal });
+    // When the browser's connections to a proxy are used up, the probes get the next free one.
+    const priority = path.startsWith("/v3/") ? "low" : "high";
+    const { signal } = controller;
+    response = await fetch(urlOf(base, path), { method, headers, body, cache: "no-store", priority, signal });
     text = await response.text();
   } catch {
     const isLate = controller.signal.reason === "late";
@@ -167,7 +180,8 @@ export async function call(base, path, options) {
     const message = isUnknownPath ? "Not Found" : answer?.message || text.trim().slice(0, 500);
     throw refusal(response, message || `HTTP ${response.status}`, options);
   }
-  if (answer === null) throw new CallError("unreachable", "the answer is not from a kvorum member", options.isWrite);
+  if (answer === null && response.status !== 204)
+    throw new CallError("unreachable", "the answer is not from a kvorum member", options.isWrite);
   return answer;
 }
 
@@ -179,11 +193,14 @@ export async function call(base, path, options) {
  */
 export async function probe(base, session) {
   // One after the other: behind a proxy, all members share the browser's six connections.
-  const status = await call(base, "/status", { timeout: PROBE_TIMEOUT, session });
-  const info = await call(base, "/raft/info", { timeout: PROBE_TIMEOUT, session });
+  const options = { timeout: PROBE_TIMEOUT, headers: PROBE_DEADLINE, session };
+  const status = await call(base, "/status", options);
+  const info = await call(base, "/raft/info", options);
   // Behind a balancer, two members may have answered. The role must belong to the name.
   return {
     name: String(status.node_id),
+    /** @type {string[]} */
+    peers: status.peers ?? [],
     leader: String(status.leader_id ?? ""),
     role: String(status.state),
     term: Number(status.current_term),

@@ -70,7 +70,7 @@ export const Version = {
 };
 export const Child = { path: BYTES, is_folder: FLAG, keys: 0, value_bytes: 0, mod_revision: 0, lease: ID };
 export const List = { revision: 0, children: [Child], next: BYTES, keys: 0, is_restricted: FLAG, is_partial: FLAG };
-export const Match = { key: BYTES, in_value: FLAG, excerpt: BYTES, excerpt_offset: 0, value_bytes: 0 };
+export const Match = { key: BYTES, in_value: FLAG, excerpt: BYTES, excerpt_offset: 0, value: BYTES, value_bytes: 0 };
 export const Search = { revision: 0, matches: [Match], next: BYTES, searched: 0 };
 export const Size = { path: BYTES, is_folder: FLAG, keys: 0, live_bytes: 0, history_bytes: 0 };
 export const Usage = {
@@ -85,7 +85,7 @@ export const UndoStep = { difference: Difference, verdict: "" };
 export const Undo = { revision: 0, steps: [UndoStep], next: BYTES, is_restricted: FLAG };
 export const Permits = { is_auth_enabled: FLAG, user: "", is_admin: FLAG, read_by: [""], write_by: [""] };
 
-export const Load = { name: BYTES, calls: 0, writes: 0, bytes: 0 };
+export const Load = { name: BYTES, calls: 0, writes: 0, bytes: 0, window_ms: 0 };
 export const Top = {
   window_ms: 0, total: Load, clients: [Load], connections: [Load], users: [Load], prefixes: [Load], keys: [Load],
   holders: [{ client: "", user: "", streams: 0, watchers: 0, tokens: 0 }],
@@ -94,7 +94,7 @@ export const Top = {
     member: "", time_ms: 0, took_ms: 0, method: "", client: "", user: "", key: BYTES, bytes: 0, stage: "",
     is_abandoned: FLAG,
   }],
-  missing: [""],
+  missing: [""], is_estimated: FLAG,
 };
 
 export const Sample = {
@@ -109,13 +109,15 @@ const Status = {
 };
 const Backup = { revision: 0, age_ms: 0, verified_age_ms: 0, error: "" };
 export const Report = {
-  member: { id: ID, name: "", client_urls: [""], suffrage: "" }, reach: "", status: optional(Status),
+  member: { id: ID, name: "", client_urls: [""], suffrage: "" }, reach: "", waits_for: "", status: optional(Status),
   fsync_p99_us: 0, disk_free_bytes: 0, quota_bytes: 0, samples: [Sample], events: [Event], log: [LogEntry],
   backup: optional(Backup), quotas: optional({ soft_quota_bytes: 0 }),
   main_prefixes: [{ path: BYTES, is_folder: FLAG, percent: 0, is_mostly_history: FLAG }],
 };
 export const Finding = { code: "", severity: "", member: "", problem: "", cause: "", advice: "", command: "" };
-export const Checkup = { member_id: ID, now_ms: 0, members: [Report], findings: [Finding], is_auth_enabled: FLAG };
+export const Checkup = {
+  member_id: ID, now_ms: 0, members: [Report], findings: [Finding], is_auth_enabled: FLAG, auth_revision: 0,
+};
 
 // kvorum.v1.Site.
 

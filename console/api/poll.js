@@ -1,26 +1,27 @@
 // The page's one refresh timer, and what it always asks for: the member list, a probe of each member, a checkup,
 // the state of the site, and the user's rights.
 
-import { members, needsLogin, noteBalancer } from "./cluster.js";
+import { members, needsLogin, noteBalancer, strays } from "./cluster.js";
 import { abandonReads, read } from "./gateway.js";
 import { CallError, call, failureOf, messageOf, probe } from "./member.js";
 import { Checkup, Site, decode } from "./messages.js";
-import { ALL_KEYS, writableBy } from "./rights.js";
-import { useCertificate } from "./session.js";
-import { endpoints, refreshes, state, update } from "./state.js";
+import { ALL_KEYS, rightsOf } from "./rights.js";
+import { noteRights, useCertificate } from "./session.js";
+import { endpoints, noteProbe, refreshes, state, update } from "./state.js";
 import { record, samplesWantedAfter } from "./timeline.js";
 
 /** How often the member list is read again while it differs from the cluster's, in ms. */
 const CONFIG_EVERY = 10000;
 /** How often the rights of the user are read again at most, in ms. */
 const RIGHTS_EVERY = 10000;
+/** A member waits for the reports of the others for half of this time. */
+const CHECKUP_DEADLINE = { "grpc-timeout": "3S" };
 
 /** @type {Set<string>} */
 const running = new Set();
 let configReadAt = 0;
-/** When the rights were last asked for, and at which URL they were last read. */
-let rightsRead = { at: 0, hash: /** @type {string | null} */ (null) };
-let logins = 0;
+/** @type {{ at: number, hash?: string, revision?: number }} When the rights were last asked for, and where they were read. */
+let rightsRead = { at: 0 };
 /** @type {ReturnType<typeof setTimeout> | undefined} */
 let timer;
 
@@ -32,11 +33,11 @@ let timer;
  * @param {(isCurrent: () => boolean) => Promise<void>} task
  */
 async function alone(name, task) {
-  const [login, id] = [logins, `${logins} ${name}`];
+  const [epoch, id] = [state.epoch, `${state.epoch} ${name}`];
   if (running.has(id)) return;
   running.add(id);
   try {
-    await task(() => login === logins);
+    await task(() => epoch === state.epoch);
   } finally {
     running.delete(id);
   }
@@ -47,8 +48,6 @@ async function readConfig() {
   const known = state.config;
   try {
     const config = await call("", "config.json", {});
-    // `kvorum ui` lists fewer members while its endpoint is down, just when the others are needed.
-    if (known && config.members.length < Math.min(known.members.length, state.checkup?.members.length ?? 0)) return;
     update({ config, configError: "" });
     if (known) return;
     if (!state.session && !state.settings.members) useCertificate();
@@ -66,7 +65,7 @@ function isConfigOutdated() {
   // Authentication may have been enabled since, so that a certificate now names a user.
   if (needsLogin()) return true;
   if (!state.checkup) return false;
-  return members().some(({ name, base, report }) => !report || (base === null && !isListed(name)));
+  return strays().length > 0 || members().some(({ name, base }) => base === null && !isListed(name));
 }
 
 /**
@@ -74,19 +73,22 @@ function isConfigOutdated() {
  * @param {() => boolean} isCurrent
  */
 async function probeMember(base, isCurrent) {
+  const askedAt = Date.now();
   const result = await probe(base, state.session).catch((/** @type {CallError} */ error) => error);
   if (!isCurrent()) return;
   const before = state.probes.get(base);
   if (result instanceof CallError) {
-    state.probes.set(base, { name: before?.name, error: result, since: before?.since ?? Date.now() });
-    if (result.failure === "unreachable" && before?.metrics) abandonReads(base);
+    noteProbe(base, { error: result }, askedAt);
+    if (result.failure === "unreachable") abandonReads(base);
     return update();
   }
   noteBalancer(base, result.name);
-  state.probes.set(base, { name: result.name, metrics: result });
+  noteProbe(base, { metrics: result }, askedAt);
+  // Reads that have found no better member may wait for one that is still silent.
+  if (!before?.metrics) for (const [other, { error }] of state.probes) if (error?.failure === "unreachable") abandonReads(other);
   // A member that was locked answers again: authentication was disabled.
   const isUnlocked = before?.error?.failure === "login";
-  update({ wasOpen: true, isLoginWanted: state.isLoginWanted && !isUnlocked });
+  update({ isLoginWanted: state.isLoginWanted && !isUnlocked });
   if (isUnlocked) refreshes.send("now");
 }
 
@@ -99,12 +101,14 @@ async function checkUp(isCurrent) {
     with_log: view === "raft",
   };
   try {
-    const checkup = await read("kvorum/checkup", request, Checkup);
+    const askedAt = Date.now();
+    const checkup = await read("kvorum/checkup", request, Checkup, undefined, CHECKUP_DEADLINE);
     if (!isCurrent()) return;
     record(checkup.members);
-    update({ checkup, checkupError: null });
+    update({ checkup: { ...checkup, askedAt, at: Date.now() }, checkupError: null });
+    checkRights();
   } catch (error) {
-    if (isCurrent() && failureOf(error) !== "login") update({ checkup: null, checkupError: error });
+    if (isCurrent() && failureOf(error) !== "login") update({ checkupError: error });
   }
 }
 
@@ -135,18 +139,25 @@ async function readSite(isCurrent) {
   }
 }
 
-/** The audit log records each call about users and roles, so a page that nobody uses makes none. */
-const areRightsOutdated = () => location.hash !== rightsRead.hash && Date.now() - rightsRead.at >= RIGHTS_EVERY;
-
 /** @param {() => boolean} isCurrent */
 async function readRights(isCurrent) {
-  const user = state.session?.user ?? "";
-  const writable = await writableBy(user).catch(() => null);
+  const [user, revision] = [state.session?.user ?? "", state.checkup?.auth_revision];
+  const rights = await rightsOf(user).catch(() => null);
   if (!isCurrent()) return;
-  rightsRead = { at: Date.now(), hash: writable && location.hash };
+  rightsRead = rights ? { at: Date.now(), hash: location.hash, revision } : { at: Date.now() };
   // If the members cannot tell, the page offers every write, and they refuse what is not permitted.
-  const known = state.rights?.user === user ? state.rights.writable : ALL_KEYS;
-  update({ rights: { user, writable: writable ?? known } });
+  noteRights(rights ?? state.rights ?? { writable: ALL_KEYS, grants: null });
+}
+
+/**
+ * The audit log records each call about users and roles, so the page asks only after the checkup has shown a change of
+ * them. Members of 0.7.0 do not show that, so it also asks when the user goes to another view.
+ */
+function checkRights() {
+  if (!state.session || needsLogin()) return;
+  const hasChanged = rightsRead.hash !== undefined && rightsRead.revision !== state.checkup?.auth_revision;
+  const hasMoved = location.hash !== rightsRead.hash && Date.now() - rightsRead.at >= RIGHTS_EVERY;
+  if (!state.rights || hasChanged || hasMoved) alone("rights", readRights);
 }
 
 export async function readDemo() {
@@ -166,7 +177,7 @@ function poll() {
   if (needsLogin()) return;
   alone(`checkup ${state.view}`, checkUp);
   alone("site", readSite);
-  if (state.session && areRightsOutdated()) alone("rights", readRights);
+  checkRights();
   for (const { base, probe, report } of state.view === "raft" ? members() : []) {
     if (base === null || !probe?.metrics || report?.reach !== "UNREACHABLE") continue;
     alone(`log ${base}`, (isCurrent) => checkUpCutOff(base, isCurrent));
@@ -185,14 +196,10 @@ export function schedule() {
 }
 
 export function startPolling() {
-  let { session, epoch } = state;
   refreshes.subscribe(() => {
-    if (session !== state.session || epoch !== state.epoch) {
-      logins += 1;
-      rightsRead = { at: 0, hash: null };
-    }
-    ({ session, epoch } = state);
     poll();
+    // Facts grow old although no call returns.
+    update();
   });
   document.addEventListener("visibilitychange", () => {
     schedule();

@@ -8,7 +8,9 @@ import { isReadOnly, state, writesGoElsewhere } from "./state.js";
 
 /**
  * @typedef {{ start: string, end: string }} Span the keys from `start` up to, but without, `end`
- * @typedef {{ user: string, writable: Span[] }} Rights `writable` is sorted by `start`
+ * @typedef {object} Rights
+ * @property {Span[]} writable sorted by `start`
+ * @property {string | null} grants differs whenever the permissions do; `null` if they are not known
  */
 
 /** Sorts behind every key, because a byte is at most `\xff`. */
@@ -29,24 +31,26 @@ const spanOf = (key, rangeEnd) => ({
 /**
  * Every user may read its own roles and their permissions.
  * @param {string} user
+ * @returns {Promise<Rights>}
  */
-export async function writableBy(user) {
+export async function rightsOf(user) {
   const permits = await read("kvorum/permits", {}, Permits);
-  if (permits.is_admin || !permits.is_auth_enabled) return ALL_KEYS;
+  if (permits.is_admin || !permits.is_auth_enabled) return { writable: ALL_KEYS, grants: "all" };
   const { roles } = await read("auth/user/get", { name: user }, Roles);
   const granted = await Promise.all(roles.map((role) => read("auth/role/get", { role }, Role)));
-  return granted
-    .flatMap(({ perm }) => perm)
+  const permissions = granted.flatMap(({ perm }) => perm);
+  const writable = permissions
     .filter(({ permType }) => permType !== "READ")
     .map(({ key, range_end }) => spanOf(key, range_end))
     .sort((a, b) => Number(a.start > b.start) - Number(a.start < b.start));
+  return { writable, grants: JSON.stringify(permissions) };
 }
 
 /** Nothing until the rights of a user are known, so that no button shows and then goes. */
 function writable() {
   if (isReadOnly() || writesGoElsewhere() || isStatusToken(state.session?.token)) return [];
   if (!state.session || state.checkup?.is_auth_enabled === false) return ALL_KEYS;
-  return state.rights?.user === state.session.user ? state.rights.writable : [];
+  return state.rights?.writable ?? [];
 }
 
 /**

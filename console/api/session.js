@@ -1,32 +1,80 @@
-// Logging in and out. The password goes no further than into the one call.
+// The login, and the life of all that it has loaded. That goes when the login ends, and when the user or the permissions
+// change. Only an unsaved edit stays, out of sight. The password goes no further than into the one call.
 
 import { keptLogin } from "../lib/storage.js";
-import { authenticate } from "./gateway.js";
+import { needsLogin } from "./cluster.js";
+import { authenticate, endToken } from "./gateway.js";
 import { failureOf, messageOf } from "./member.js";
+import { changeSettings, refreshes, state, update, updates } from "./state.js";
 import { forgetTimeline } from "./timeline.js";
-import { changeSettings, refreshes, state, update } from "./state.js";
+
+/** @typedef {import("../ui/html.js").Content} Content */
 
 /**
- * @param {import("./member.js").Session | null} session
- * @param {boolean} isSameUser views, and with them an unsaved edit, stay
+ * An open editor sets `save` to a function that returns a dialog with what the user has typed, if anything. That dialog
+ * is `kept` until the same user can go on.
+ * @type {{ save: (() => Content) | null, kept: Content }}
  */
-function become(session, isSameUser) {
-  // After a reload, the page learns anew whether it has a certificate.
-  keptLogin.write({ session: session?.token ? session : null });
-  if (!isSameUser) forgetTimeline();
-  const forgotten = isSameUser
-    ? {}
-    : { epoch: state.epoch + 1, wasOpen: false, checkup: null, checkupError: null, rights: null, site: null };
-  update({ session, isLoginWanted: false, probes: new Map(), ...forgotten });
+export const unsaved = { save: null, kept: null };
+
+/** Tells the other tabs of this console who has logged out. */
+const tabs = new BroadcastChannel(`kvorum-logout ${location.pathname.replace(/[^/]*$/, "")}`);
+
+/**
+ * The views and dialogs hold the rest, and start anew with the epoch.
+ * @param {Partial<typeof state>} changes
+ * @param {boolean} [keepsEdit]
+ */
+function forget(changes, keepsEdit = true) {
+  unsaved.kept = keepsEdit ? unsaved.kept || unsaved.save?.() : null;
+  unsaved.save = null;
+  forgetTimeline();
+  update({ epoch: state.epoch + 1, checkup: null, checkupError: null, rights: null, site: null, ...changes });
   refreshes.send("now");
 }
 
-export const logOut = () => become(null, false);
+/** @param {import("./member.js").Session | null} session */
+function become(session, keepsEdit = !state.session || state.session.user === session?.user) {
+  // After a reload, the page learns anew whether it has a certificate.
+  keptLogin.write({ session: session?.token ? session : null });
+  forget({ session, isLoginWanted: false, probes: new Map() }, keepsEdit);
+}
+
+/** @param {import("./rights.js").Rights} rights just read */
+export function noteRights(rights) {
+  const before = state.rights?.grants;
+  if (before && before !== rights.grants) forget({ rights });
+  else update({ rights });
+}
+
+/** Resolves to whether the members have ended the token, or have no means to. */
+function leave() {
+  const { session } = state;
+  const ended = session?.token ? endToken(session) : Promise.resolve(true);
+  become(null, false);
+  return ended;
+}
+
+/** Logs the user out in all tabs. Resolves to `false` if the token stays valid, because no member could end it. */
+export function logOut() {
+  if (state.session) tabs.postMessage(state.session.user);
+  return leave();
+}
+
+export function watchLogin() {
+  tabs.addEventListener("message", ({ data: user }) => user === state.session?.user && leave());
+  let wasLoggedOut = false;
+  updates.subscribe(() => {
+    const hasEnded = needsLogin() && !wasLoggedOut;
+    wasLoggedOut = needsLogin();
+    if (hasEnded) forget({});
+  });
+}
 
 /** Continues as the user of the client certificate that the browser or `kvorum ui` presents, if there is one. */
 export function useCertificate() {
   const user = state.config?.certificate_user;
-  if (user) become({ user, token: "" }, !state.session || state.session.user === user);
+  if (user) become({ user, token: "" });
 }
 
 /**
@@ -35,8 +83,7 @@ export function useCertificate() {
  */
 export async function logIn(name, password) {
   try {
-    const token = await authenticate(name, password);
-    become({ user: name, token }, !state.session || state.session.user === name);
+    become({ user: name, token: await authenticate(name, password) });
   } catch (error) {
     if (messageOf(error).includes("authentication is not enabled")) return become(null, true);
     if (failureOf(error) === "unavailable") {
@@ -50,9 +97,10 @@ export async function logIn(name, password) {
 export function chooseMembers(chosen) {
   // What the server of this page reaches by itself is called through it.
   const own = (/** @type {string} */ address) => state.config?.members.find((member) => member.address === address);
+  // They may belong to another cluster, which must not get the token.
+  leave();
   changeSettings({
     members: chosen?.map((member) => ({ ...member, base: own(member.address)?.base ?? member.base })) ?? null,
   });
-  // They may belong to another cluster, which must not get the token.
-  logOut();
+  become(null, false);
 }

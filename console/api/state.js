@@ -15,7 +15,8 @@ import { keptLogin, keptSettings } from "../lib/storage.js";
  * @property {string} [name]
  * @property {import("./member.js").Metrics} [metrics]
  * @property {import("./member.js").CallError} [error]
- * @property {number} [since] when it began to fail
+ * @property {number} at when the page got this result
+ * @property {number} since when the page asked for the first result of this kind
  */
 
 /** @template T */
@@ -57,9 +58,7 @@ export const state = {
   rights: null,
   /** A call failed for want of a login, although the probes may succeed. */
   isLoginWanted: false,
-  /** The user has seen this cluster. A login is then asked for above the view, which stays as it is. */
-  wasOpen: false,
-  /** Rises when another user or another cluster is shown. Views then forget what they have loaded. */
+  /** Rises when `api/session.js` drops what a login has loaded. Views and dialogs then start anew. */
   epoch: 0,
   /** The view that is shown, which decides what a checkup includes. */
   view: "",
@@ -67,9 +66,9 @@ export const state = {
   probes: new Map(),
   /** @type {Set<string>} The bases at which several members answer, as behind a balancer. */
   balanced: new Set(),
-  /** @type {typeof import("./messages.js").Checkup | null} */
+  /** @type {(typeof import("./messages.js").Checkup & { askedAt: number, at: number }) | null} The last, however old. */
   checkup: null,
-  /** @type {unknown} Why there is no checkup. */
+  /** @type {unknown} Why the newest checkup has failed. */
   checkupError: null,
   /** @type {typeof import("./messages.js").Site | null} `null` unless the cluster is one of several sites. */
   site: null,
@@ -91,6 +90,17 @@ export function update(changes) {
 export function changeSettings(changes) {
   keptSettings.write(changes);
   update({ settings: { ...state.settings, ...changes } });
+}
+
+/**
+ * @param {string} base
+ * @param {Pick<Probe, "metrics" | "error">} result
+ * @param {number} askedAt
+ */
+export function noteProbe(base, result, askedAt) {
+  const before = state.probes.get(base);
+  const since = before && before.error?.failure === result.error?.failure ? before.since : askedAt;
+  state.probes.set(base, { ...result, name: result.metrics?.name ?? before?.name, at: Date.now(), since });
 }
 
 /** The members that the page calls. */

@@ -2,9 +2,10 @@
 // its absence, so no write of another client is lost. A target that equals its source counts as done, so that a run
 // can be repeated after an interruption.
 
+import { toEscaped } from "../lib/bytes.js";
 import { read, write } from "./gateway.js";
 import { deleteOp, getKey, getOp, isAt, putOp, rangeOf } from "./keys.js";
-import { CallError, failureOf } from "./member.js";
+import { CallError, failureOf, isTooLarge, messageOf } from "./member.js";
 import { Range, Txn } from "./messages.js";
 
 /**
@@ -66,7 +67,13 @@ async function transferOne(job, first, progress) {
   /** @type {KeyValue | null} */
   let source = first;
   for (let attempts = 0; source && attempts < ATTEMPTS; attempts++) {
-    if (await attempt(job, [source], progress)) return;
+    try {
+      if (await attempt(job, [source], progress)) return;
+    } catch (error) {
+      if (isTooLarge(error)) return skip(progress, first.key, `it does not fit a transaction: ${messageOf(error)}`);
+      if (error instanceof CallError) error.message = `at the key ${toEscaped(first.key)}: ${error.message}`;
+      throw error;
+    }
     source = await getKey(first.key);
   }
   skip(progress, first.key, source ? "it keeps changing" : "it was deleted meanwhile");
@@ -79,8 +86,8 @@ async function transferOne(job, first, progress) {
  */
 async function transferBatch(job, sources, progress) {
   const isDone = await attempt(job, sources, progress).catch((error) => {
-    // The cluster may have lower limits than the default ones.
-    if (error instanceof CallError && error.failure === "refused" && !error.isUncertain) return false;
+    // The cluster may have lower limits than the default ones. One by one, a refusal has its key.
+    if (error instanceof CallError && ["refused", "denied"].includes(error.failure) && !error.isUncertain) return false;
     throw error;
   });
   if (!isDone) for (const source of sources) await transferOne(job, source, progress);

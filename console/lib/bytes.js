@@ -77,6 +77,25 @@ export function fromEscaped(text) {
   return fromText(text).replace(/\\(?:\\|x([0-9a-fA-F]{2}))/g, (_, digits) => (digits ? byteOf(digits) : "\\"));
 }
 
+/**
+ * The beginning of a text without the character that its end has cut in half.
+ * @param {string} bytes
+ */
+export const withoutCutCharacter = (bytes) =>
+  bytes.replace(/(?:[\xc2-\xdf]|[\xe0-\xef][\x80-\xbf]?|[\xf0-\xf4][\x80-\xbf]{0,2})$/, "");
+
+/**
+ * Bytes without the case of their letters, as the members' search compares them. Each byte keeps its offset.
+ * @param {string} bytes
+ */
+export function withoutCase(bytes) {
+  const fold = (/** @type {string} */ sequence) => {
+    const lower = [...(toText(sequence)?.toUpperCase().toLowerCase() ?? "")];
+    return lower.length === 1 && fromText(lower[0]).length === sequence.length ? fromText(lower[0]) : sequence;
+  };
+  return bytes.replace(/[A-Z]/g, fold).replace(SEQUENCE, fold);
+}
+
 /** @param {string} bytes */
 export function toHex(bytes) {
   return bytes.replace(/[^]/g, (byte, at) => hexOf(byte) + (at % 16 === 15 ? "\n" : " ")).trimEnd();

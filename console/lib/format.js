@@ -65,5 +65,7 @@ export const leaseName = (id) => BigInt(id).toString(16).padStart(16, "0");
 /**
  * An error message as a sentence.
  * @param {string} text
+ * @param {boolean} [isCapitalized] not for a message that may begin with a name
  */
-export const sentence = (text) => text.charAt(0).toUpperCase() + text.slice(1) + (/[.?]$/.test(text) ? "" : ".");
+export const sentence = (text, isCapitalized = true) =>
+  (isCapitalized ? text.charAt(0).toUpperCase() + text.slice(1) : text) + (/[.?]$/.test(text) ? "" : ".");

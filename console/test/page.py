@@ -1,5 +1,6 @@
 """The console in headless Chromium, as the tests use it."""
 
+import contextlib
 import functools
 import json
 import os
@@ -44,7 +45,7 @@ class Page:
         environment = {**os.environ, "HOME": str(home)} if home else None
         self.driver = webdriver.Chrome(options=options, service=Service("/usr/bin/chromedriver", env=environment))
         self.run = self.driver.execute_script
-        self.url = None
+        self.url = self.mouse = None
 
     def devtools(self, command, **parameters):
         return self.driver.execute_cdp_cmd(command, parameters)
@@ -69,9 +70,24 @@ class Page:
             route(view, **params),
         )
 
-    def wait(self, what, condition):
+    @contextlib.contextmanager
+    def windows(self, count):
+        """Gives the present window and further ones. Unlike tabs, they are all visible, and so keep refreshing."""
+        handles = [self.driver.current_window_handle]
         try:
-            return WebDriverWait(self.driver, PATIENCE, 0.05).until(lambda _: condition())
+            for _ in range(count):
+                self.driver.switch_to.new_window("window")
+                handles.append(self.driver.current_window_handle)
+            yield handles
+        finally:
+            for handle in handles[1:]:
+                self.driver.switch_to.window(handle)
+                self.driver.close()
+            self.driver.switch_to.window(handles[0])
+
+    def wait(self, what, condition, seconds=PATIENCE):
+        try:
+            return WebDriverWait(self.driver, seconds, 0.05).until(lambda _: condition())
         except TimeoutException:
             raise AssertionError(f"waited for {what}; the page shows:\n{self.text('body')[:3000]}") from None
 
@@ -116,6 +132,23 @@ class Page:
             target.click();
             return true;"""
         self.wait(f"something to click named {name!r}", lambda: self.run(click, name, within))
+
+    def point_at(self, name):
+        """Moves the mouse onto a button."""
+        find = f"""const target = [...{FRONT}.querySelectorAll('button:enabled')]
+              .find(e => (e.ariaLabel ?? e.innerText.trim()) === arguments[0]);
+            const box = target?.getBoundingClientRect();
+            return box && {{ x: box.x + box.width / 2, y: box.y + box.height / 2 }}"""
+        self.mouse = self.wait(f"the button {name!r}", lambda: self.run(find, name))
+        self.devtools("Input.dispatchMouseEvent", type="mouseMoved", **self.mouse)
+
+    def press_mouse(self, count):
+        """Clicks where the mouse is. `count` is 2 for the second click of a double click."""
+        for kind in ("mousePressed", "mouseReleased"):
+            self.devtools("Input.dispatchMouseEvent", type=kind, button="left", clickCount=count, **self.mouse)
+
+    def asks_before_leaving(self):
+        return self.run("return !dispatchEvent(new Event('beforeunload', { cancelable: true }))")
 
     def element(self, selector):
         return self.wait(selector, lambda: self.run(f"return {FRONT}.querySelector(arguments[0])", selector))
@@ -174,6 +207,16 @@ class Page:
             if directory := os.environ.get("KVORUM_SCREENSHOTS"):
                 self.driver.save_screenshot(os.path.join(directory, f"{name}-{scheme}.png"))
             assert violations == [], (name, scheme)
+
+    def photograph(self, name):
+        """Saves the whole page as a desktop and a phone show it, if `KVORUM_SCREENSHOTS` names a directory."""
+        if not (directory := os.environ.get("KVORUM_SCREENSHOTS")):
+            return
+        for device, width, height in (("desktop", 1280, 1100), ("phone", 360, 1500)):
+            size = {"width": width, "height": height, "deviceScaleFactor": 1, "mobile": False}
+            self.devtools("Emulation.setDeviceMetricsOverride", **size)
+            self.driver.save_screenshot(os.path.join(directory, f"{name}-{device}.png"))
+        self.devtools("Emulation.clearDeviceMetricsOverride")
 
     def intercept(self, path, action, skip=0):
         """Runs JavaScript in place of the page's next call to a path. It has `send()` to make the real call."""

@@ -88,7 +88,7 @@ def test_user_is_offered_only_the_writes_that_its_roles_allow(blank, guarded):
         guarded.call("auth/role/delete", role="guest")
 
 
-def test_ended_login_asks_again_and_keeps_the_edit(blank, guarded):
+def test_ended_login_shows_nothing_and_keeps_the_edit_out_of_sight(blank, guarded):
     blank.open(guarded.url(), "#/keys?key=own/a")
     blank.log_in(*ME)
     blank.click("Edit")
@@ -96,6 +96,8 @@ def test_ended_login_asks_again_and_keeps_the_edit(blank, guarded):
     # A new password ends all logins of a user, even if it is the same.
     guarded.call("auth/user/changepw", name=ME[0], password=ME[1])
     blank.sees("The login of me has ended.")
+    assert "own/" not in blank.driver.page_source and not blank.texts("textarea")
+    assert blank.asks_before_leaving()
     blank.log_in(*ME)
     blank.lacks(".login")
     blank.click("Save")
@@ -126,3 +128,41 @@ def test_page_stops_asking_when_authentication_is_disabled(blank, guarded):
         blank.is_healthy()
     finally:
         guarded.enable_auth()
+
+
+def test_rows_go_with_the_rights_that_loaded_them(blank, guarded):
+    guarded.put({"own/seen": "1", "lent/seen": "borrowed", "secret/seen": "classified"})
+    guarded.call("auth/role/add", name="lent")
+    guarded.call("auth/role/grant", name="lent", perm={"permType": "READ", **prefix_range("lent/")})
+    guarded.call("auth/user/grant", user=ME[0], role="lent")
+    guarded.call("auth/disable")
+    try:
+        blank.open(guarded.url(), "#/keys?tab=changes")
+        blank.sees("secret/seen", ".detail")
+    finally:
+        guarded.enable_auth()
+    blank.log_in(*ME)
+    blank.lacks(".login")
+    blank.sees("borrowed", ".detail")
+    blank.sees("New key")
+    assert "secret/" not in blank.text("body")
+
+    guarded.call("auth/role/delete", role="lent")
+    blank.wait("the rest", lambda: "own/seen" in (text := blank.text("main")) and "lent/" not in text)
+
+
+def test_logout_reaches_each_tab_and_ends_the_token(blank, guarded):
+    blank.open(guarded.url(), "#/keys?key=own/a")
+    blank.log_in(*ME)
+    blank.sees("Version", ".detail")
+    login = blank.run("return sessionStorage.getItem('kvorum-console')")
+    with blank.windows(1) as (first, second):
+        blank.driver.get(guarded.url() + "icon.svg")
+        blank.run("sessionStorage.setItem('kvorum-console', arguments[0])", login)
+        blank.driver.get(guarded.url() + "#/keys?key=own/a")
+        blank.sees("Version", ".detail")
+        blank.driver.switch_to.window(first)
+        blank.click("Log out")
+        blank.driver.switch_to.window(second)
+        blank.sees("This cluster needs a user and a password.")
+        assert "own/" not in blank.text("body")

@@ -1,5 +1,7 @@
 """Overview and Raft, and the page while members fail."""
 
+import base64
+import http.client
 import json
 import os
 import re
@@ -98,13 +100,16 @@ def test_members_and_theme_can_be_chosen(blank, store):
     # A peer port belongs to this test, and answers no client.
     blank.fill(list=f"first=http://127.0.0.1:{store.client_ports[0]}\nnobody=127.0.0.1:{store.peer_ports[0]}")
     blank.click("Use these members")
-    blank.wait("the chosen ones", lambda: sorted(roles(blank)) == ["n0", "nobody"] and roles(blank)["nobody"] == "down")
-    blank.driver.refresh()
-    blank.wait("the same after a reload", lambda: sorted(roles(blank)) == ["n0", "nobody"])
+    for _ in ("at once", "after a reload"):
+        blank.sees(f"127.0.0.1:{store.peer_ports[0]} leads to no member of this cluster.", ".heading")
+        blank.is_healthy()
+        assert blank.texts("summary") == ["Send a request to n0"]
+        blank.driver.refresh()
+    blank.is_healthy()
     assert blank.run("return getComputedStyle(document.body).colorScheme") == "dark"
     blank.click("Settings")
     blank.click("Use the cluster's list")
-    blank.wait("the cluster's list", lambda: sorted(roles(blank)) == ["n0", "n1", "n2"])
+    blank.wait("the cluster's list", lambda: len(blank.texts("summary")) == 3)
     assert all("CORS" in error for error in blank.errors())
 
 
@@ -117,7 +122,7 @@ def test_page_outlives_its_member_and_explains_a_lost_majority(blank, store):
     blank.lacks(".skeleton")
     try:
         store.kill(leader)
-        blank.wait("the next leader", lambda: sorted(roles(blank).values()) == ["down", "follower", "leader"])
+        blank.wait("the next leader", lambda: sorted(roles(blank).values()) == ["follower", "leader", "silent"])
         blank.sees("2 of 3 members up · n", ".summary")
         blank.wait("two elections", lambda: len(blank.rows("Votes by term")) >= 2)
         blank.go("keys", key="outage/key")
@@ -230,7 +235,7 @@ def test_demo_buttons_disturb_members_and_load_data(blank):
         blank.click(f"Pause {name}")
         blank.click(f"Resume {name}")
         blank.click(f"Kill {name}")
-        blank.wait("its death", lambda: roles(blank)[name] == "down")
+        blank.wait("its death", lambda: roles(blank)[name] == "silent")
         blank.click(f"Restart {name}")
         blank.wait("its return", lambda: roles(blank)[name] == "follower")
         blank.driver.get("about:blank")
@@ -245,7 +250,6 @@ def test_overview_shows_members_charts_and_the_busiest(page, store):
     page.wait("the reports", lambda: all(row[3] == version and "–" not in row for row in page.rows("Members")))
     page.click("prefixes")
     page.wait("the noisy prefix", lambda: "noisy/client/" in page.column("Busiest prefixes"))
-    page.sees("The counts of busy connections are estimates.")
     page.sees("See their Raft logs")
     page.click("clients")
     page.wait("the client", lambda: any(name.startswith("127.0.0.1") for name in page.column("Busiest clients")))
@@ -253,3 +257,55 @@ def test_overview_shows_members_charts_and_the_busiest(page, store):
     assert len(page.texts(".chart")) == 4
     page.sees("n0 started.", ".events")
     page.audit("overview")
+
+
+def test_rates_are_exact_for_a_burst_and_for_many_slow_clients(blank, tmp_path):
+    with Store(KVORUM, str(tmp_path), 1) as store:
+        clients = [http.client.HTTPConnection(store.client(0)) for _ in range(31)]
+        for number in [*range(30)] * 32 + [30] * 40:
+            clients[number].request("GET", "/v1/keys/counted", headers={"User-Agent": f"client-{number}"})
+            clients[number].getresponse().read()
+        for client in clients:
+            client.close()
+
+        top = store.call("kvorum/top", limit=40)
+        calls = [(base64.b64decode(load["name"]).split()[-1], int(load["calls"])) for load in top["clients"]]
+        calls = [row for row in calls if row[0].startswith(b"client-")]
+        assert calls[0] == (b"client-30", 40) and [count for _, count in calls[1:]] == [32] * 30
+
+        def reads():
+            samples = store.call("kvorum/checkup", samples_after_ms=1)["members"][0].get("samples", [])
+            return sum(int(sample.get("reads", 0)) for sample in samples)
+
+        blank.wait("1,000 reads in the samples", lambda: reads() == 1000)
+
+
+def test_raft_claims_a_majority_only_for_one_and_the_same_entry(page):
+    page.go("raft")
+    page.is_healthy()
+    # The logs end with an entry of another term each, and with one that only n0 shows as committed.
+    page.run(
+        """const real = fetch;
+        window.fetch = async (url, options) => {
+          const response = await real(url, options);
+          if (!url.endsWith('/checkup')) return response;
+          const checkup = await response.json();
+          checkup.members.forEach((report, at) => {
+            const [term, last] = [900 + at, at === 0 && window.isAhead ? 9002 : 9001];
+            const commit = window.isAhead ? last : 9000;
+            Object.assign(report.status, { last_term: term, last_index: last, commit_index: commit, applied_index: commit });
+            report.log = [{ index: last, term, kind: 'put' }];
+          });
+          return Response.json(checkup);
+        }"""
+    )
+    try:
+        page.wait("the three entries", lambda: page.column("Log entries")[:1] == ["9,001"])
+        assert (
+            page.column("Log entries", 4)[0] == "It is being replicated: it is on 1 of 3 voters, and a commit needs 2."
+        )
+        page.run("window.isAhead = true")
+        page.wait("the entry of n0", lambda: page.column("Log entries")[:1] == ["9,002"])
+        assert page.column("Log entries", 4)[0] == "It is committed, and applied on n0."
+    finally:
+        page.driver.refresh()

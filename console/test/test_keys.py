@@ -318,3 +318,40 @@ def test_lease_counts_down(page, store):
 
     assert row()[2:] == ["50 s", "leased"]
     page.wait("less time", lambda: int(row()[1].split()[0]) < int(first[1]))
+
+
+def test_same_search_runs_again_and_ignores_the_case_of_all_letters(page, store):
+    page.go("keys", path="again/", q="ÜBER")
+    page.sees("No matches")
+    store.put({"again/text": "ä" * 30 + " über " + "ä" * 30})
+    page.click("Search")
+    page.lists("Matches", ["again/text"])
+    assert page.texts("mark") == ["über"] and "\\x" not in page.text(".detail")
+
+
+def test_change_leads_to_its_own_version_however_old(page, store):
+    first = store.put({"aged/key": "the first"})
+    for number in range(35):
+        store.put({"aged/key": str(number)})
+    page.go("keys", path="aged/", tab="changes")
+    page.element(f".change a[href$='revision={first}']").click()
+    page.sees("the first", VALUE)
+    assert page.text(".history h3") == f"Revision {first}"
+
+
+def test_each_preview_hides_the_same_values(page, store):
+    before = store.put({"hide/plain": "hunter0"})
+    store.put({"hide/password": "hunter2", "hide/config": '{"token":"' + "x" * 200 + 'hunter2"}', "hide/plain": "open"})
+    for view in ({}, {"tab": "changes"}, {"tab": "undo", "to": before}, {"q": "unter2"}):
+        page.go("keys", path="hide/", **view)
+        page.sees("config", ".detail")
+        page.sees("password", ".detail")
+        page.wait(f"two hidden values in {view}", lambda: page.texts(".detail .preview").count("(hidden)") == 2)
+        assert "hunter2" not in page.text(".detail") and "xxx" not in page.text(".detail")
+
+
+def test_tree_shows_a_selection_beyond_its_page_with_the_size_of_the_key(page, store):
+    store.put({f"far/{n:03}": "x" * 10 for n in range(150)})
+    page.go("keys", key="far/149")
+    page.sees("17 B", ".tree [aria-current]")
+    page.sees("17 B", ".detail .facts")

@@ -213,3 +213,135 @@ def test_undo_before_the_kept_history_says_how_far_it_reaches(page, store):
         page.fill(to=moment)
         page.click("Preview")
         page.sees(answer, ".detail .empty")
+
+
+def test_time_of_day_that_is_still_to_come_means_yesterday(page):
+    page.go("keys", path="clock/", tab="undo")
+    page.intercept("/kvorum/moment", "window.asked = JSON.parse(options.body).time_ms; return send();")
+    late = "const at = new Date(Date.now() + 300000); return [at.toTimeString().slice(0, 8), at.getTime()]"
+    text, meant_ms = page.run(late)
+    page.fill(to=text)
+    page.click("Preview")
+    asked_ms = page.wait("the request", lambda: page.run("return window.asked"))
+    # A day has 23 to 25 hours.
+    assert 23 <= round((meant_ms - asked_ms) / 3_600_000) <= 25
+
+
+def test_button_that_appears_under_the_pointer_does_not_take_the_next_click(page, store):
+    store.put({"twice": "one\ntwo"})
+    edit(page, "twice", "mine\ntwo")
+    store.put({"twice": "theirs\ntwo"})
+    # With this, each button appears where the last one was.
+    page.run(
+        "Object.assign(document.querySelector('dialog footer').style, { position: 'fixed', top: '0', right: '0' })"
+    )
+    page.point_at("Save")
+    page.run(
+        """window.clicked = [];
+        document.addEventListener('click', event => clicked.push(event.target.innerText));
+        new MutationObserver((_, observer) => {
+          const button = document.querySelector('dialog .danger');
+          if (!button) return;
+          observer.disconnect();
+          queueMicrotask(() => button.dispatchEvent(new MouseEvent('click', { bubbles: true, cancelable: true, detail: 1 })));
+        }).observe(document.body, { subtree: true, childList: true })"""
+    )
+    page.press_mouse(1)
+    page.sees("theirs", ".theirs")
+    page.press_mouse(2)
+    assert page.run("return clicked") == ["Save"]
+    assert store.values("twice") == {b"twice": b"theirs\ntwo"}
+    page.wait("a click on purpose", lambda: page.press_mouse(1) or store.values("twice") == {b"twice": b"mine\ntwo"})
+    page.lacks("dialog")
+
+
+def test_user_decides_whether_a_restored_or_overwritten_key_expires(page, store):
+    lease = store.grant(600)
+    leased = store.put({"expiry/restored": "old"}, lease)
+    store.put({"expiry/restored": "new"})
+    page.go("keys", key="expiry/restored", tab="history", revision=leased)
+    page.click("Restore this version")
+    page.sees("left", "dialog .countdown")
+    page.audit("restore")
+    page.click("Restore")
+    assert store.values("expiry/") == {b"expiry/restored": b"new"}
+    page.click("Keep the key for good")
+    page.click("Restore")
+    page.lacks("dialog")
+    assert store.values("expiry/") == {b"expiry/restored": b"old"}
+    assert "lease" not in store.records("expiry/")[b"expiry/restored"]
+
+    store.put({"expiry/taken": "theirs"}, lease)
+    page.click("New key")
+    page.fill(key="expiry/taken", value="mine")
+    page.click("Save")
+    page.sees("left", "dialog .countdown")
+    page.click("Overwrite")
+    page.click("Delete the key when its lease ends")
+    assert store.values("expiry/taken") == {b"expiry/taken": b"theirs"}
+    page.click("Overwrite")
+    page.lacks("dialog")
+    assert store.records("expiry/")[b"expiry/taken"]["lease"] == lease
+
+
+def test_undo_of_a_rename_says_what_lies_outside_its_folder(page, store):
+    store.put({"moved/old/a": "1", "moved/old/b": "2"})
+    before = store.values("moved/")
+    transfer(page, "Rename", "moved/old/", "moved/new/")
+    page.sees("Renamed 2 keys.")
+    page.go("keys", path="moved/new/", tab="changes")
+    page.click(f"Undo revision {store.records('moved/')[b'moved/new/a']['mod_revision']}")
+    page.sees("2 keys outside this folder, which would stay as they are: moved/old/a, moved/old/b.", ".notice")
+    page.audit("undo-outside")
+    page.click("Preview the undo in moved/")
+    page.click("Revert 4 keys")
+    page.sees("Reverted 4 keys")
+    assert store.values("moved/") == before
+
+
+def test_restore_shows_what_it_changes_in_the_present_value(page, store):
+    store.put({"shown": "x" * 3000 + "first"})
+    second = store.put({"shown": "x" * 3000 + "second"})
+    store.put({"shown": "x" * 3000 + "third"})
+    page.go("keys", key="shown", tab="history", revision=second)
+    page.click("Restore this version")
+    page.sees("third", "dialog del")
+    page.sees("second", "dialog ins")
+    store.put({"shown": "x" * 3000 + "fourth"})
+    page.click("Restore")
+    page.sees("fourth", "dialog del")
+    assert store.values("shown")[b"shown"].endswith(b"fourth")
+    page.click("Restore")
+    page.lacks("dialog")
+    assert store.values("shown")[b"shown"].endswith(b"second")
+
+
+def test_rename_asks_before_the_page_is_left_and_names_a_key_that_does_not_fit(page, store):
+    store.put({"half/a": "1", "half/z": "1"})
+    store.put({"half/large": "x" * (3 * 2**19 - 200)})
+    page.hold("/kv/txn")
+    transfer(page, "Rename", "half/", "whole" * 100)
+    page.is_held()
+    asks = page.asks_before_leaving()
+    page.release()
+    assert asks
+    page.sees("Renamed 2 keys. The old folder still has 1 key.")
+    assert page.column("Skipped keys") == ["half/large"]
+    assert not page.asks_before_leaving()
+    page.click("Close")
+    store.delete("half/")
+
+
+def test_folder_that_is_deleted_without_a_response_is_gone_and_can_be_undone(page, store):
+    store.put({"lost/a": "1", "lost/b": "2"})
+    page.go("keys", path="lost/")
+    page.sees("lost/", "h2.path")
+    page.click("Delete")
+    page.sees("This deletes 2 keys", "dialog")
+    page.lose_answer("/kv/txn")
+    page.click("Delete all")
+    page.sees("The folder is gone.", ".toast")
+    page.click("Undo", ".toast")
+    page.click("Revert 2 keys")
+    page.sees("Reverted 2 keys")
+    assert store.values("lost/") == {b"lost/a": b"1", b"lost/b": b"2"}

@@ -1,8 +1,7 @@
-// Values on the screen: one in a form of the user's choice, or the difference of two.
+// A value on the screen, in a form of the user's choice.
 
-import { count, plural, size } from "../lib/format.js";
-import { comparable, copyOf, readValue } from "../lib/value.js";
-import { diffArrays } from "../vendor/diff/diff/array.mjs";
+import { count, size } from "../lib/format.js";
+import { copyOf, readValue } from "../lib/value.js";
 import { Component, html } from "./html.js";
 import { choice } from "./parts.js";
 import { copyText, download } from "./save.js";
@@ -11,9 +10,6 @@ import { copyText, download } from "./save.js";
 
 /** Browsers take seconds to lay out a megabyte, so more is shown only on request. */
 const CHARACTERS_SHOWN = 40000;
-const DIFF_LINES_MAX = 1000;
-const CONTEXT_LINES = 3;
-const DIFF_TIMEOUT_MS = 500;
 
 /** @type {Partial<Record<Form, RegExp>>} The groups are a name, a string and another literal. */
 const SYNTAX = {
@@ -98,53 +94,5 @@ class CopyButton extends Component {
     return html`
       <span class="note" role="status">${this.state.copied === this.props.shown && this.state.result}</span>
       <button type="button" onClick=${this.copy}>Copy value</button>`;
-  }
-}
-
-/**
- * @param {string} before
- * @param {string} after
- */
-function differingLines(before, after) {
-  const [old, now] = comparable(before, after).map((text) => (text ? text.split("\n") : []));
-  const parts = diffArrays(old, now, { timeout: DIFF_TIMEOUT_MS }) ?? [
-    { value: old, removed: true, added: false },
-    { value: now, removed: false, added: true },
-  ];
-  return parts.flatMap(({ value, added, removed }) => {
-    const lines = value.map((text) => ({ kind: added ? "added" : removed ? "removed" : "same", text }));
-    if (added || removed || lines.length <= 2 * CONTEXT_LINES + 1) return lines;
-    const gap = { kind: "gap", text: `… ${plural(lines.length - 2 * CONTEXT_LINES, "equal line")}` };
-    return [...lines.slice(0, CONTEXT_LINES), gap, ...lines.slice(-CONTEXT_LINES)];
-  });
-}
-
-/** @extends {Component<{ before: string, after: string }, { isRevealed?: boolean }>} */
-export class Difference extends Component {
-  /** @type {(props: Difference["props"], state: Difference["state"]) => boolean} */
-  shouldComponentUpdate = ({ before, after }, state) =>
-    before !== this.props.before || after !== this.props.after || state !== this.state;
-
-  render() {
-    const { before, after } = this.props;
-    if (!this.state.isRevealed && [before, after].some((bytes) => readValue(bytes).isSecret)) {
-      return html`<div class="bar"><button type="button" onClick=${() => this.setState({ isRevealed: true })}>
-        Show the difference of the secret</button></div>`;
-    }
-    const lines = differingLines(before, after);
-    const cut = (/** @type {string} */ text) =>
-      text.length > 2000 ? `${text.slice(0, 2000)} … (${count(text.length)} characters)` : text;
-    const line = (/** @type {{ kind: string, text: string }} */ { kind, text }) => {
-      if (kind === "added") return html`<ins>${`+ ${cut(text)}`}</ins>`;
-      return kind === "removed"
-        ? html`<del>${`- ${cut(text)}`}</del>`
-        : html`<span class=${kind}>${`  ${cut(text)}`}</span>`;
-    };
-    return html`
-      <pre class="code difference" tabindex="0" role="group" aria-label="Difference">
-        ${lines.slice(0, DIFF_LINES_MAX).map(line)}
-        ${lines.length > DIFF_LINES_MAX &&
-          line({ kind: "gap", text: `… ${plural(lines.length - DIFF_LINES_MAX, "more line")}` })}
-      </pre>`;
   }
 }

@@ -1,6 +1,7 @@
 // Dialogs and short confirmations. They live beside the views, so that no refresh takes away what the user has typed.
 
 import { refreshes, update } from "../api/state.js";
+import { AskBeforeLeaving } from "./guards.js";
 import { Component, createRef, html, submitted } from "./html.js";
 import { icon } from "./icons.js";
 import { notice, writeFailure } from "./parts.js";
@@ -46,7 +47,7 @@ export function finish(message) {
 }
 
 /**
- * A modal dialog. Escape closes it, unless it `isKept` because closing would lose work.
+ * A modal dialog. If it `isKept`, because closing would lose work, it stays after Escape, and asks before a reload.
  * @extends {Component<{ title: string, isKept?: boolean, isWide?: boolean, children?: Content }>}
  */
 export class Dialog extends Component {
@@ -77,20 +78,21 @@ export class Dialog extends Component {
         onCancel=${(/** @type {Event} */ event) => isKept && event.preventDefault()}>
         <h2>${title}</h2>
         ${children}
+        ${isKept && html`<${AskBeforeLeaving} />`}
       </dialog>`;
   }
 }
 
 /**
- * Asks before a write that destroys something. `run` returns the confirmation.
- * @extends {Component<{ title: string, run: () => Promise<Content>, isDisabled?: boolean, children?: Content },
- *   { isBusy?: boolean, error?: unknown }>}
+ * Asks before a write that destroys something. `run` gets the fields of the dialog, and returns the confirmation.
+ * @extends {Component<{ title: string, run: (fields: Record<string, string>) => Promise<Content>, isDisabled?: boolean,
+ *   isWide?: boolean, children?: Content }, { isBusy?: boolean, error?: unknown }>}
  */
 export class Confirm extends Component {
-  confirm = async () => {
+  confirm = async (/** @type {Record<string, string>} */ fields) => {
     this.setState({ isBusy: true, error: null });
     try {
-      finish(await this.props.run());
+      finish(await this.props.run(fields));
     } catch (error) {
       this.setState({ isBusy: false, error });
       refreshes.send("now");
@@ -100,7 +102,7 @@ export class Confirm extends Component {
   render() {
     const { isBusy, error } = this.state;
     return html`
-      <${Dialog} title=${this.props.title} isKept=${isBusy}>
+      <${Dialog} title=${this.props.title} isWide=${this.props.isWide} isKept=${isBusy}>
         <form onSubmit=${submitted(this.confirm)}>
           ${this.props.children}
           ${error ? notice("bad", writeFailure(error)) : null}

@@ -54,36 +54,44 @@ class SearchField extends Component {
   }
 }
 
-/** @param {{ params: import("../lib/route.js").Params }} props */
-export function Keys({ params }) {
-  const { key, path = "", tab, q = "" } = params;
-  const folder = key ? (foldersOf(key).at(-1) ?? "") : path;
-  const search = submitted(({ text }) =>
-    go(link("keys", { ...(q && params), path: key ? "" : path, q: fromEscaped(text) })),
-  );
-  const where = key || !path ? "all keys and values" : `in ${toEscaped(path)}`;
-  let detail = html`<${FolderView} path=${path} params=${params} />`;
-  if (key) detail = html`<${KeyView} name=${key} params=${params} />`;
-  else if (tab === "leases") detail = html`<${Leases} />`;
-  return html`
-    <div class="bar toolbar">
-      <form role="search" class="search" key=${link("", { q })} onSubmit=${search}>
-        <${SearchField} text=${toEscaped(q)} where=${where} />
-        <button type="submit">Search</button>
-      </form>
-      <a class="button" href=${link("keys", { tab: "leases" })}>${icon("clock")}Leases</a>
-      ${mayWriteSomewhere() && html`
-        <button type="button" class="primary" onClick=${() => openDialog(html`<${Editor} name=${folder} />`)}>
-          ${icon("plus")}New key</button>`}
-    </div>
-    <div class="browser">
-      <nav class="card tree" aria-label="Key tree">
-        <form onSubmit=${open}>
-          <input name="path" aria-label="Go to a key or folder" placeholder="Go to a key or folder/" autocomplete="off"
-            spellcheck=${false} />
+/** @extends {Component<{ params: import("../lib/route.js").Params }, { searches?: number }>} */
+export class Keys extends Component {
+  search = submitted(({ text }) => {
+    const { params } = this.props;
+    const q = fromEscaped(text);
+    // The same search has the same URL, and runs again nevertheless.
+    if (q && q === params.q && !params.key) this.setState({ searches: (this.state.searches ?? 0) + 1 });
+    else go(link("keys", { ...(params.q && params), path: params.key ? "" : params.path, q }));
+  });
+
+  render() {
+    const { params } = this.props;
+    const { key, path = "", tab, q = "" } = params;
+    const folder = key ? (foldersOf(key).at(-1) ?? "") : path;
+    const where = key || !path ? "all keys and values" : `in ${toEscaped(path)}`;
+    let detail = html`<${FolderView} key=${this.state.searches} path=${path} params=${params} />`;
+    if (key) detail = html`<${KeyView} name=${key} params=${params} />`;
+    else if (tab === "leases") detail = html`<${Leases} />`;
+    return html`
+      <div class="bar toolbar">
+        <form role="search" class="search" key=${link("", { q })} onSubmit=${this.search}>
+          <${SearchField} text=${toEscaped(q)} where=${where} />
+          <button type="submit">Search</button>
         </form>
-        <${Tree} path=${key ?? path} isFolder=${!key} />
-      </nav>
-      <section class="card detail" aria-label="Details">${detail}</section>
-    </div>`;
+        <a class="button" href=${link("keys", { tab: "leases" })}>${icon("clock")}Leases</a>
+        ${mayWriteSomewhere() && html`
+          <button type="button" class="primary" onClick=${() => openDialog(html`<${Editor} name=${folder} />`)}>
+            ${icon("plus")}New key</button>`}
+      </div>
+      <div class="browser">
+        <nav class="card tree" aria-label="Key tree">
+          <form onSubmit=${open}>
+            <input name="path" aria-label="Go to a key or folder" placeholder="Go to a key or folder/" autocomplete="off"
+              spellcheck=${false} />
+          </form>
+          <${Tree} path=${key ?? path} isFolder=${!key} />
+        </nav>
+        <section class="card detail" aria-label="Details">${detail}</section>
+      </div>`;
+  }
 }

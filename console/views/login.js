@@ -1,12 +1,18 @@
 // Asks for user and password.
 
 import { isStatusToken, messageOf } from "../api/member.js";
-import { logIn, logOut, useCertificate } from "../api/session.js";
+import { logIn, logOut, unsaved, useCertificate } from "../api/session.js";
 import { state } from "../api/state.js";
 import { sentence } from "../lib/format.js";
-import { Dialog } from "../ui/dialog.js";
+import { toast } from "../ui/dialog.js";
 import { Component, createRef, html, submitted } from "../ui/html.js";
 import { field, notice } from "../ui/parts.js";
+
+async function logOutAndTell() {
+  if (!(await logOut())) toast("This browser has forgotten the login, but no member could end it. It lasts until it expires.");
+}
+
+export const logOutButton = () => html`<button type="button" onClick=${logOutAndTell}>Log out</button>`;
 
 function reason() {
   if (!state.session) return "This cluster needs a user and a password.";
@@ -22,7 +28,7 @@ export class Login extends Component {
   form = createRef();
 
   componentDidMount() {
-    this.form.current?.user.focus();
+    this.form.current?.[state.session ? "password" : "user"].focus();
   }
 
   logIn = submitted(async ({ user, password }, form) => {
@@ -42,13 +48,12 @@ export class Login extends Component {
     const certified = !state.settings.members && state.config?.certificate_user;
     return html`
       <form class="login" ref=${this.form} onSubmit=${this.logIn}>
-        <p>${reason()}</p>
+        <p>${reason()}${unsaved.kept && " Your unsaved edit is kept."}</p>
         ${field("User", { name: "user", autocomplete: "username", required: true, defaultValue: user })}
-        ${field("Password", { name: "password", type: "password", autocomplete: "current-password",
-          autofocus: Boolean(user) })}
+        ${field("Password", { name: "password", type: "password", autocomplete: "current-password" })}
         ${this.state.error && notice("bad", this.state.error)}
         <footer>
-          ${user && html`<button type="button" onClick=${logOut}>Log out</button>`}
+          ${user && logOutButton()}
           ${certified && html`
             <button type="button" onClick=${useCertificate}>Use the certificate of ${certified}</button>`}
           <button type="submit" class="primary" disabled=${this.state.isBusy}>Log in</button>
@@ -56,6 +61,3 @@ export class Login extends Component {
       </form>`;
   }
 }
-
-/** Lies over the view and over an open editor, which both stay as they are. */
-export const LoginAgain = () => html`<${Dialog} title="Log in" isKept><${Login} /><//>`;

@@ -1,16 +1,16 @@
 // The cluster at a glance: its size and load, what is wrong, its members, and who uses it.
 
-import { members } from "../api/cluster.js";
+import { currentCheckup, members } from "../api/cluster.js";
 import { read } from "../api/gateway.js";
 import { List } from "../api/messages.js";
 import { state, writesGoElsewhere } from "../api/state.js";
 import { SAMPLE_MS } from "../api/timeline.js";
-import { count, duration, rounded, size } from "../lib/format.js";
+import { clock, count, duration, rounded, size } from "../lib/format.js";
 import { html } from "../ui/html.js";
 import { loaded } from "../ui/load.js";
 import { Card, keyLink, meter, notice, skeleton, unavailable } from "../ui/parts.js";
 import { DemoCard, isDemo } from "./demo.js";
-import { Charts, clusterSamples } from "./overview/charts.js";
+import { Charts, lastSample } from "./overview/charts.js";
 import { Events } from "./overview/events.js";
 import { Findings } from "./overview/findings.js";
 import { Members } from "./overview/members.js";
@@ -41,7 +41,7 @@ function backupTile() {
   const failing = backups.find(({ error }) => error);
   if (failing) return tile("Age of the backup", "fails", "see the findings");
   const newest = backups.filter(({ revision }) => revision > 0).toSorted((a, b) => a.age_ms - b.age_ms).at(0);
-  if (!newest) return tile("Age of the backup", "–", "nothing to restore yet");
+  if (!newest) return tile("Age of the backup", "–", "none is known yet");
   // The members learn of a verification one after the other.
   const ages = backups.map(({ verified_age_ms }) => verified_age_ms).filter(Boolean);
   const verified = ages.length ? `verified ${duration(Math.min(...ages))} ago` : "never verified";
@@ -49,19 +49,21 @@ function backupTile() {
 }
 
 function Tiles() {
-  const reports = (state.checkup?.members ?? []).flatMap(({ status, quota_bytes, quotas, main_prefixes }) =>
-    status ? [{ ...status, quota_bytes, quotas, main_prefixes }] : [],
+  const all = members();
+  const isCurrent = currentCheckup() !== null;
+  const isGone = (/** @type {string} */ name) => isCurrent && !all.find((member) => member.name === name)?.metrics;
+  const reports = (state.checkup?.members ?? []).flatMap(({ member, status, quota_bytes, quotas, main_prefixes }) =>
+    status && !isGone(member.name) ? [{ ...status, quota_bytes, quotas, main_prefixes }] : [],
   );
   const newest = reports.toSorted((a, b) => b.revision - a.revision).at(0);
   const fullest = reports.toSorted((a, b) => b.db_bytes_in_use - a.db_bytes_in_use).at(0);
   if (!newest || !fullest) return null;
-  const last = clusterSamples().at(-1);
+  const last = lastSample();
   const rate = (/** @type {number | undefined} */ calls) =>
     calls === undefined ? "–" : rounded(calls / (SAMPLE_MS / 1000));
   // Members tell the number of all keys only to administrators.
   const isHidden = newest.keys === 0 && state.checkup?.is_auth_enabled;
-  const all = members().length;
-  const counted = reports.length < all ? `on ${reports.length} of ${all} members` : "on all members";
+  const counted = reports.length < all.length ? `on ${reports.length} of ${all.length} members` : "on all members";
   const used = fullest.db_bytes_in_use;
   const softQuota = fullest.quotas?.soft_quota_bytes;
   const quota = softQuota || fullest.quota_bytes;
@@ -72,7 +74,7 @@ function Tiles() {
       notice("info", html`The store is empty. <a href="#/keys">Create a key</a>.`)}
     ${main && notice("warn", html`Space is low. ${keyLink(main.path, main.is_folder)} holds ${main.percent}% of the
       store, mostly as ${main.is_mostly_history ? "history" : "live keys"}.`)}
-    <dl class="tiles">
+    <dl class="tiles ${isCurrent ? "" : "old"}">
       ${isHidden
         ? tile("Keys", readableKeys(), "that you may read")
         : tile("Keys", count(newest.keys), `at revision ${count(newest.revision)}`)}
@@ -84,13 +86,18 @@ function Tiles() {
     </dl>`;
 }
 
+/** @param {number} at when the last checkup arrived */
+const ageNotice = (at) =>
+  notice("warn", `The figures on this page are from ${clock(at)}, ${duration(Date.now() - at)} ago.`);
+
 export function Overview() {
   const { checkup, checkupError, site } = state;
   const missing = checkupError ? unavailable(checkupError, "findings, charts and events") : skeleton();
   return html`
     ${isDemo() && html`<${DemoCard} />`}
+    ${checkup && !currentCheckup() && ageNotice(checkup.at)}
     <${Tiles} />
-    ${checkup && html`<${Findings} checkup=${checkup} />`}
+    <${Findings} />
     ${site && html`<${Sites} site=${site} />`}
     <${Members} all=${members()} />
     ${checkup ? html`<${Charts} now=${checkup.now_ms} />` : html`<${Card} title="Health and load">${missing}<//>`}

@@ -1,26 +1,15 @@
 // The latest changes below a prefix, as they happen.
 
+import { isAnswering } from "../../api/cluster.js";
 import { describeMoment, recentChanges } from "../../api/history.js";
 import { state } from "../../api/state.js";
-import { toEscaped } from "../../lib/bytes.js";
 import { count, plural, time } from "../../lib/format.js";
-import { mayBeSecret } from "../../lib/kubernetes.js";
 import { link } from "../../lib/route.js";
 import { html } from "../../ui/html.js";
 import { loaded } from "../../ui/load.js";
 import { authorNote, badge, empty, keyText, table } from "../../ui/parts.js";
+import { preview } from "../../ui/preview.js";
 import { changeBadge } from "./history.js";
-
-/**
- * The beginning of a value, on one line.
- * @param {string} key
- * @param {{ value: string, value_bytes: number }} version
- */
-export function preview(key, { value, value_bytes }) {
-  if (value && mayBeSecret(key, value)) return html`<span class="preview">(hidden)</span>`;
-  const line = toEscaped(value.replace(/\n\s*/g, " "));
-  return html`<bdi class="preview">${line}${value.length < value_bytes && "…"}</bdi>`;
-}
 
 /**
  * @param {string} path
@@ -59,7 +48,7 @@ export function Changes({ path, params }) {
     source,
     ({ changes, newest, olderFrom, moment }) => html`
     <div class="bar">
-      ${!from && (state.settings.interval ? badge("good live", "live") : badge("", "paused"))}
+      ${!from && (state.settings.interval && isAnswering() ? badge("good live", "live") : badge("", "paused"))}
       <a href=${link("keys", { path, tab: "changes", from: from ? 0 : newest })}>${from ? "Go live" : "Hold"}</a>
       <span class="note">
         The history reaches back to ${describeMoment({ revision: moment.oldest_revision,

@@ -2,7 +2,7 @@
 
 import { deleteFolder, deleteKeys } from "../../api/delete.js";
 import { countKeys } from "../../api/keys.js";
-import { messageOf } from "../../api/member.js";
+import { CallError, messageOf } from "../../api/member.js";
 import { count, plural } from "../../lib/format.js";
 import { link } from "../../lib/route.js";
 import { Confirm, openDialog } from "../../ui/dialog.js";
@@ -13,10 +13,10 @@ const UNDO_NOTE = "You can undo it until the history is compacted.";
 
 /**
  * @param {string} path
- * @param {number} revision
+ * @param {number} until
+ * @param {number} [to]
  */
-const undoLink = (path, revision) =>
-  html`<a href=${link("keys", { path, tab: "undo", to: revision - 1, until: revision })}>Undo</a>`;
+const undoLink = (path, until, to = until - 1) => html`<a href=${link("keys", { path, tab: "undo", to, until })}>Undo</a>`;
 
 /**
  * The count does not refresh by itself: it is what the user confirms.
@@ -38,9 +38,20 @@ export class DeleteFolder extends Component {
 
   run = async () => {
     const { path } = this.props;
-    const { seen, isForced } = this.state;
-    const { succeeded, deleted, revision } = await deleteFolder(path, isForced ? null : (seen?.revision ?? 0));
-    if (succeeded) return html`Deleted ${plural(deleted, "key")}. ${deleted > 0 && undoLink(path, revision)}`;
+    const { seen = { keys: 0, revision: 0 }, isForced } = this.state;
+    // An attempt without a response may have deleted the keys, or another client.
+    const gone = (/** @type {number} */ now) =>
+      html`The folder is gone. ${seen.keys > 0 && undoLink(path, now, seen.revision)}`;
+    let result;
+    try {
+      result = await deleteFolder(path, isForced ? null : seen.revision);
+    } catch (error) {
+      const left = error instanceof CallError && error.isUncertain ? await countKeys(path).catch(() => null) : null;
+      if (left?.keys === 0) return gone(left.revision);
+      throw error;
+    }
+    const { succeeded, deleted, revision } = result;
+    if (succeeded) return deleted ? html`Deleted ${plural(deleted, "key")}. ${undoLink(path, revision)}` : gone(revision);
     await this.count();
     this.setState({ isChanging: true });
     throw new Error("another client has written to this folder meanwhile: check the new count, and confirm again");
@@ -85,11 +96,13 @@ export function confirmDeleteMatches({ path, keys, revision, forbidden, isComple
       onDone();
     }
     const { deleted, kept, revisions } = progress;
-    const back = revisions.length === 1
+    const gone = keys.length - deleted - kept.length;
+    const back = revisions.length === 1 && !gone
       ? undoLink(path, revisions[0])
       : html`<a href=${link("keys", { path, tab: "changes" })}>Changes</a>`;
-    return html`Deleted ${plural(deleted, "key")}.${" "}
-      ${kept.length > 0 && `Kept ${count(kept.length)} that changed after the search. `}${deleted > 0 && back}`;
+    return html`${deleted > 0 && `Deleted ${plural(deleted, "key")}. `}
+      ${gone > 0 && `${plural(gone, "key")} had been deleted already. `}
+      ${kept.length > 0 && `Kept ${count(kept.length)} that changed after the search. `}${deleted + gone > 0 && back}`;
   };
   openDialog(html`
     <${Confirm} title="Delete matches" run=${run}>

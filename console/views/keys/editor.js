@@ -1,22 +1,25 @@
 // Creates or edits a key. It saves only if the key is still as it was read; otherwise it shows both versions.
 
-import { grantLease, putOp, swap } from "../../api/keys.js";
+import { grantLease, swap } from "../../api/keys.js";
 import { messageOf } from "../../api/member.js";
+import { unsaved } from "../../api/session.js";
 import { fromEscaped, fromHex, fromText, toEscaped, toHex, toPlainText, toText } from "../../lib/bytes.js";
 import { sentence } from "../../lib/format.js";
 import { indentedJson } from "../../lib/json.js";
 import { go, pathLink } from "../../lib/route.js";
-import { Difference, Value } from "../../ui/code.js";
+import { Value } from "../../ui/code.js";
 import { Dialog, closeDialog, finish } from "../../ui/dialog.js";
+import { Difference } from "../../ui/difference.js";
 import { Component, changed, html, submitted } from "../../ui/html.js";
 import { choice, field, keyText, notice, writeFailure } from "../../ui/parts.js";
+import { leaseChoice } from "./leases.js";
 
 /**
  * @typedef {import("../../api/keys.js").KeyValue} KeyValue
  * @typedef {"Text" | "Escaped" | "Hex"} Encoding
  * @typedef {{ key: string, mine: string, theirs: KeyValue | null }} Conflict
- * @typedef {{ encoding: Encoding, text: string, isDirty?: boolean, isBusy?: boolean, error?: string,
- *   conflict?: Conflict }} State
+ * @typedef {{ name: string, seconds: string, encoding: Encoding, text: string, isDirty?: boolean }} Draft what is typed
+ * @typedef {Draft & { isBusy?: boolean, error?: string, conflict?: Conflict }} State
  */
 
 /**
@@ -32,12 +35,16 @@ const ENCODINGS = {
   Hex: { write: toHex, read: fromHex, hint: "two digits for each byte" },
 };
 
-/** @param {string} bytes */
-function firstState(bytes) {
+/**
+ * @param {string} key
+ * @param {string} bytes
+ * @returns {Draft}
+ */
+function firstDraft(key, bytes) {
   const encoding = /** @type {Encoding} */ (
     toPlainText(bytes) !== null ? "Text" : toText(bytes) !== null ? "Escaped" : "Hex"
   );
-  return { encoding, text: ENCODINGS[encoding].write(bytes) ?? "" };
+  return { name: toEscaped(key), seconds: "", encoding, text: ENCODINGS[encoding].write(bytes) ?? "" };
 }
 
 /** @param {Conflict} conflict */
@@ -56,22 +63,30 @@ const bothVersions = ({ key, mine, theirs }) =>
   <h3>What overwriting would change</h3>
   <${Difference} before=${theirs.value} after=${mine} />`;
 
-/** @extends {Component<{ name: string, record?: KeyValue }, State>} Without a `record`, `name` is a suggestion. */
+/**
+ * Without a `record`, `name` is a suggestion.
+ * @extends {Component<{ name: string, record?: KeyValue, draft?: Draft }, State>}
+ */
 export class Editor extends Component {
   /** @type {State} */
-  state = firstState(this.props.record?.value ?? "");
+  state = this.props.draft ?? firstDraft(this.props.name, this.props.record?.value ?? "");
   wasJson = /^\s*[[{]/.test(this.state.text) && indentedJson(this.state.text) !== null;
   /** The lease of a new key. A second attempt uses it again, and so recognizes its own write. */
   granted = { seconds: 0, lease: "" };
 
-  warn = (/** @type {Event} */ event) => this.state.isDirty && event.preventDefault();
+  /** The editor for after the next login. It has what the user has typed, but no conflict. */
+  successor = () => {
+    const { name, seconds, encoding, text, isDirty } = this.state;
+    const draft = { name, seconds, encoding, text, isDirty };
+    return isDirty && html`<${Editor} ...${this.props} key=${draft} draft=${draft} />`;
+  };
 
   componentDidMount() {
-    addEventListener("beforeunload", this.warn);
+    unsaved.save = this.successor;
   }
 
   componentWillUnmount() {
-    removeEventListener("beforeunload", this.warn);
+    if (unsaved.save === this.successor) unsaved.save = null;
   }
 
   /** @param {Encoding} encoding */
@@ -94,17 +109,20 @@ export class Editor extends Component {
     return this.granted.lease;
   }
 
+  /** What the user has seen of the key that a save replaces. */
+  base() {
+    return this.state.conflict ? this.state.conflict.theirs : this.props.record;
+  }
+
   save = submitted(async (fields) => {
-    const { conflict, encoding, text } = this.state;
-    const base = conflict ? conflict.theirs : this.props.record;
-    const key = this.props.record?.key ?? fromEscaped(fields.key);
+    const { name, seconds, encoding, text } = this.state;
+    const key = this.props.record?.key ?? fromEscaped(name);
     this.setState({ isBusy: true, error: "" });
     try {
       const value = ENCODINGS[encoding].read(text);
-      const lease = (await this.leaseFor(Number(fields.seconds ?? 0))) || (base?.lease ?? "");
-      const { succeeded, current } = await swap(key, base?.mod_revision ?? 0, putOp({ key, value, lease }));
-      // An earlier attempt with an unknown outcome may have written it.
-      if (succeeded || (current?.value === value && current.lease === lease)) {
+      const lease = (await this.leaseFor(Number(seconds))) || (fields.lease ?? "");
+      const { isDone, current } = await swap(key, this.base()?.mod_revision ?? 0, { value, lease });
+      if (isDone) {
         go(pathLink(key, false));
         return finish("Saved.");
       }
@@ -116,23 +134,33 @@ export class Editor extends Component {
   });
 
   fields() {
-    const { name, record } = this.props;
-    const { encoding, text } = this.state;
+    const { record } = this.props;
+    const { name, seconds, encoding, text } = this.state;
     return html`
       ${!record && html`
         <div class="bar fields">
           ${field("Key", { name: "key", required: true, autofocus: true, placeholder: "app/config",
-            defaultValue: toEscaped(name) })}
-          ${field("Expires after (seconds)", { name: "seconds", type: "number", min: 1, placeholder: "never" })}
+            value: name, onInput: changed(({ value }) => this.setState({ name: value })) })}
+          ${field("Expires after (seconds)", { name: "seconds", type: "number", min: 1, placeholder: "never",
+            value: seconds, onInput: changed(({ value }) => this.setState({ seconds: value })) })}
         </div>`}
       <div class="bar">
         ${choice("Edit as", ["Text", "Escaped", "Hex"], encoding, (chosen) => this.convert(chosen))}
-        <span class="note">${ENCODINGS[encoding].hint}${record?.lease && " · the key keeps its lease"}</span>
+        <span class="note">${ENCODINGS[encoding].hint}</span>
       </div>
       <textarea aria-label="Value" name="value" rows="14" spellcheck=${false} autofocus=${Boolean(record)} value=${text}
         onInput=${changed(({ value }) => this.setState({ text: value, isDirty: true }))} />
       ${this.wasJson && encoding === "Text" && indentedJson(text) === null &&
         notice("warn", "The value was JSON, and this text is not.")}`;
+  }
+
+  /** What becomes of the lease that the key has now. */
+  expiry() {
+    const [lease, expected] = [this.base()?.lease, this.props.record?.lease];
+    const { seconds, conflict } = this.state;
+    if (conflict && seconds) return html`<p>The key gets a new lease, and is deleted after ${seconds} s.</p>`;
+    if (lease) return leaseChoice(lease, lease === expected);
+    return conflict?.theirs && expected && html`<p>The key has no lease any more, and will not expire.</p>`;
   }
 
   render() {
@@ -145,12 +173,13 @@ export class Editor extends Component {
           ${key && html`<p>${keyText(key)}</p>`}
           <div class="stack" hidden=${Boolean(conflict)}>${this.fields()}</div>
           ${conflict && bothVersions(conflict)}
+          ${this.expiry()}
           ${error && notice("bad", error)}
           <footer>
             <button type="button" disabled=${isBusy} onClick=${closeDialog}>${isDirty ? "Discard" : "Cancel"}</button>
             ${conflict && html`<button type="button" onClick=${() => this.setState({ conflict: undefined })}>
               Back to editing</button>`}
-            <button type="submit" class=${conflict ? "danger" : "primary"} disabled=${isBusy}>
+            <button type="submit" key=${conflict} class=${conflict ? "danger" : "primary"} disabled=${isBusy}>
               ${!conflict ? "Save" : conflict.theirs ? "Overwrite" : "Create again"}
             </button>
           </footer>

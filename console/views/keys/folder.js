@@ -10,13 +10,13 @@ import { mayWriteFolder, mayWriteSomewhere } from "../../api/rights.js";
 import { state } from "../../api/state.js";
 import { count, plural, size } from "../../lib/format.js";
 import { link } from "../../lib/route.js";
-import { looksSecret } from "../../lib/secrets.js";
 import { openDialog } from "../../ui/dialog.js";
 import { html } from "../../ui/html.js";
 import { loaded } from "../../ui/load.js";
 import { badge, empty, keyLink, meter, notice, table, tabs } from "../../ui/parts.js";
+import { preview } from "../../ui/preview.js";
 import { sampleButton } from "../demo.js";
-import { Changes, preview } from "./changes.js";
+import { Changes } from "./changes.js";
 import { DeleteFolder } from "./delete.js";
 import { lockQueue } from "./lock.js";
 import { SizeMap } from "./map.js";
@@ -31,8 +31,6 @@ import { Undo } from "./undo.js";
  */
 
 const PAGE = 100;
-/** Less is shown than is searched for signs of a secret. */
-const SHOWN_BYTES = 120;
 
 /**
  * The buttons that work on all keys, unless the user may not see the folder.
@@ -74,17 +72,6 @@ const nothingIn = (path, revision) =>
           . A <code>/</code> makes a folder.</p>${sampleButton()}`,
       );
 
-/**
- * @param {import("../../api/keys.js").Child} child
- * @param {string} [beginning]
- */
-function valueCell({ path, value_bytes }, beginning) {
-  if (!beginning) return "";
-  if (looksSecret(path, beginning)) return html`<span class="preview">(hidden)</span>`;
-  if (beginning.includes("\0")) return html`<span class="preview">(binary)</span>`;
-  return preview(path, { value: beginning.slice(0, SHOWN_BYTES), value_bytes });
-}
-
 /** @param {Props} props */
 function Contents({ path, params: { start = "" } }) {
   const list = async (/** @type {AbortSignal} */ signal) => {
@@ -101,7 +88,7 @@ function Contents({ path, params: { start = "" } }) {
       const largest = Math.max(...children.map(({ bytes }) => bytes || 0));
       const rows = children.map((child) => [
         html`${keyLink(child.path, child.is_folder, path)} ${child.lease && badge("", "lease")}`,
-        valueCell(child, beginnings.get(child.path)?.value),
+        preview(child.path, { value: beginnings.get(child.path)?.value ?? "", value_bytes: child.value_bytes }),
         child.is_folder ? `${count(child.keys)}${is_partial ? "+" : ""}` : "",
         child.bytes >= 0
           ? html`<span class="sized">${size(child.bytes)}${child.is_folder && areSizesPartial && "+"}

@@ -1,10 +1,10 @@
 // One key: its value and its history.
 
 import { changeTimeOf } from "../../api/history.js";
-import { deleteOp, getKey, swap } from "../../api/keys.js";
+import { getKey, swap } from "../../api/keys.js";
 import { lockOf } from "../../api/locks.js";
 import { mayWrite } from "../../api/rights.js";
-import { time } from "../../lib/format.js";
+import { size, time } from "../../lib/format.js";
 import { link, pathLink } from "../../lib/route.js";
 import { Value } from "../../ui/code.js";
 import { Confirm, openDialog } from "../../ui/dialog.js";
@@ -27,8 +27,7 @@ import { transferButtons } from "./transfer.js";
 /** @param {KeyValue} record */
 function confirmDelete({ key, mod_revision }) {
   const run = async () => {
-    const { succeeded, current } = await swap(key, mod_revision, deleteOp(key));
-    if (!succeeded && current)
+    if (!(await swap(key, mod_revision, null)).isDone)
       throw new Error("the key has changed meanwhile: cancel, and look at its new value first");
     return html`Deleted the key. <a href=${link("keys", { key, tab: "history" })}>Its history</a> can restore it.`;
   };
@@ -54,7 +53,8 @@ function current({ key, value, mod_revision, create_revision, version, lease }, 
   /** @type {[string, import("../../ui/html.js").Content][]} */
   const pairs = [
     ["Last change", when], ["Changed at revision", mod_revision], ["Created at revision", create_revision],
-    ["Version", version], ["Lease", lease ? leaseOf(lease) : "none"],
+    ["Version", version], ["Size with its name", size(key.length + value.length)],
+    ["Lease", lease ? leaseOf(lease) : "none"],
   ];
   const lock = lockOf(key, lease);
   if (lock) pairs.push(["Lock or election", lockPlace(lock, key)]);

@@ -19,10 +19,10 @@ const KEYS_SHOWN = 3;
 /**
  * @param {string} id
  * @param {boolean} withKeys
- * @param {AbortSignal} signal
+ * @param {AbortSignal} [signal]
  * @returns {Promise<Lease>}
  */
-async function loadLease(id, withKeys, signal) {
+export async function loadLease(id, withKeys, signal) {
   const { TTL, grantedTTL, keys } = await read("lease/timetolive", { ID: id, keys: withKeys }, messages.Lease, signal);
   // The TTL is rounded down.
   const endsAt = TTL < 0 ? 0 : Date.now() + TTL * 1000 + 500;
@@ -56,6 +56,23 @@ export const countdownOf = (id) =>
 
 /** @param {string} id */
 export const leaseOf = (id) => html`<code>${leaseName(id)}</code>${countdownOf(id)}`;
+
+/**
+ * Asks whether a write gives its key a lease. The form gets the field `lease`, with the ID or empty.
+ *
+ * @param {string} id
+ * @param {boolean} [isExpected] the user knows of the lease, so it is chosen at first
+ */
+export const leaseChoice = (id, isExpected = false) => html`
+  <fieldset class="stack" key=${id}>
+    <legend>Expiry</legend>
+    <div class="bar">
+      <label class="check"><input type="radio" name="lease" value=${id} required defaultChecked=${isExpected} />
+        Delete the key when its lease ends</label>
+      <div class="bar note">${leaseOf(id)}</div>
+    </div>
+    <label class="check"><input type="radio" name="lease" value="" />Keep the key for good</label>
+  </fieldset>`;
 
 /**
  * @param {string} key

@@ -6,7 +6,7 @@ import { pathLink } from "../../lib/route.js";
 import { html } from "../../ui/html.js";
 import { loaded } from "../../ui/load.js";
 import { badge, keyLink, notice, table } from "../../ui/parts.js";
-import { preview } from "./changes.js";
+import { preview } from "../../ui/preview.js";
 import { countdownOf } from "./leases.js";
 
 /** Each new caller takes a call of its own. */

@@ -4,12 +4,13 @@ import { read } from "../../api/gateway.js";
 import { failureOf } from "../../api/member.js";
 import * as messages from "../../api/messages.js";
 import { mayWrite } from "../../api/rights.js";
-import { toEscaped } from "../../lib/bytes.js";
+import { toEscaped, withoutCase } from "../../lib/bytes.js";
 import { count, plural, size } from "../../lib/format.js";
-import { mayBeSecret } from "../../lib/kubernetes.js";
 import { go, link, pathLink } from "../../lib/route.js";
+import { BEGINNING_BYTES } from "../../lib/secrets.js";
 import { Component, changed, html } from "../../ui/html.js";
 import { choice, empty, skeleton, table, unavailable } from "../../ui/parts.js";
+import { unlessSecret } from "../../ui/preview.js";
 import { confirmDeleteMatches } from "./delete.js";
 
 /**
@@ -24,9 +25,7 @@ const PAGE = 100;
  * @param {Params} params
  */
 function marked(bytes, { q = "", case: exact }) {
-  const fold = (/** @type {string} */ text) =>
-    exact ? text : text.replace(/[A-Z]/g, (letter) => letter.toLowerCase());
-  const at = fold(bytes).indexOf(fold(q));
+  const at = exact ? bytes.indexOf(q) : withoutCase(bytes).indexOf(withoutCase(q));
   if (at < 0) return toEscaped(bytes);
   return html`${toEscaped(bytes.slice(0, at))}<mark>${toEscaped(bytes.slice(at, at + q.length))}</mark>
     ${toEscaped(bytes.slice(at + q.length))}`;
@@ -36,10 +35,10 @@ function marked(bytes, { q = "", case: exact }) {
  * @param {typeof messages.Match} match
  * @param {Params} params
  */
-function excerptOf({ key, excerpt, excerpt_offset, value_bytes }, params) {
-  if (mayBeSecret(key, excerpt)) return html`<span class="preview">(hidden)</span>`;
-  return html`<bdi class="key">${excerpt_offset > 0 && "…"}${marked(excerpt.replace(/[\n\t]/g, " "), params)}${
+function excerptOf({ key, excerpt, excerpt_offset, value, value_bytes }, params) {
+  const text = html`<bdi class="key">${excerpt_offset > 0 && "…"}${marked(excerpt.replace(/[\n\t]/g, " "), params)}${
     excerpt_offset + excerpt.length < value_bytes && "…"}</bdi>`;
+  return unlessSecret(key, [value, excerpt], text);
 }
 
 /** @extends {Component<{ path: string, params: Params }, State>} */
@@ -70,6 +69,7 @@ export class Search extends Component {
       ignore_case: !params.case,
       in_keys: params.in === "keys",
       in_values: params.in === "values",
+      value_bytes_max: BEGINNING_BYTES,
     };
     let { matches, searched } = this.state;
     if (matches.length >= PAGE) {

@@ -8,7 +8,7 @@ import { transfer } from "../../api/transfer.js";
 import { fromEscaped, toEscaped } from "../../lib/bytes.js";
 import { count, plural } from "../../lib/format.js";
 import { go, pathLink } from "../../lib/route.js";
-import { Dialog, closeDialog, finish, openDialog } from "../../ui/dialog.js";
+import { Dialog, closeDialog, finish, openDialog, toast } from "../../ui/dialog.js";
 import { Component, html, submitted } from "../../ui/html.js";
 import { field, keyText, notice, table, writeFailure } from "../../ui/parts.js";
 
@@ -21,9 +21,11 @@ import { field, keyText, notice, table, writeFailure } from "../../ui/parts.js";
 /** @extends {Component<Props, State>} */
 class Transfer extends Component {
   controller = new AbortController();
+  isUnfinished = false;
 
   componentWillUnmount() {
     this.controller.abort();
+    if (this.isUnfinished) toast("The job stopped before its end. Run it again to finish it.");
   }
 
   run = submitted(async (fields) => {
@@ -36,7 +38,9 @@ class Transfer extends Component {
       this.setState({ total: isFolder ? (await countKeys(from, signal)).keys : 1 });
       const onProgress = (/** @type {{ done: number, skipped: number }} */ sofar) =>
         this.setState({ handled: sofar.done + sofar.skipped });
-      const { done, skipped, examples } = await transfer({ from, to, isFolder, isRename }, onProgress, signal);
+      this.isUnfinished = true;
+      const running = transfer({ from, to, isFolder, isRename }, onProgress, signal);
+      const { done, skipped, examples } = await running.finally(() => (this.isUnfinished = false));
       // Keys that were created behind the job's position are still in the folder.
       const left = isFolder && isRename ? (await countKeys(from, signal)).keys : skipped;
       const result = `${isRename ? "Renamed" : "Copied"} ${plural(done, "key")}.`;
@@ -55,7 +59,7 @@ class Transfer extends Component {
       const isInterrupted = isFolder && error instanceof CallError;
       this.setState({
         error: isInterrupted
-          ? `${writeFailure(error, "Some keys may be done.")} It is safe to run it again.`
+          ? `${writeFailure(error, `It stopped after ${plural(this.state.handled ?? 0, "key")}.`)} It is safe to run it again.`
           : writeFailure(error),
       });
     }

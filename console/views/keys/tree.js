@@ -26,6 +26,20 @@ function shortened(name) {
   return html`<bdi class="key"><span class="start">${start}</span><span class="end">${end}</span></bdi>`;
 }
 
+/**
+ * Scrolls the tree, and not the page, to a row that has become the selection.
+ * @param {HTMLElement | null} row
+ */
+function reveal(row) {
+  // The row is not in the document yet.
+  queueMicrotask(() => {
+    const rows = row?.closest(".rows");
+    if (!row || !rows) return;
+    const [inner, outer] = [row.getBoundingClientRect(), rows.getBoundingClientRect()];
+    if (inner.top < outer.top || inner.bottom > outer.bottom) rows.scrollTop += inner.top - outer.top - outer.height / 2;
+  });
+}
+
 /** What the arrow keys move between: the rows, and the buttons that turn a page. */
 const STOPS = ".row > a, .more";
 
@@ -108,7 +122,7 @@ export class Tree extends Component {
             aria-label="Folder ${toEscaped(name)}" onClick=${() => this.set(this.toggled, path, !isOpen)}>
             ${icon("chevron")}</button>`}
           <a href=${pathLink(path, is_folder)} aria-current=${isCurrent ? "true" : undefined} title=${toEscaped(path)}
-            tabindex=${isCurrent ? 0 : -1}>
+            tabindex=${isCurrent ? 0 : -1} ref=${isCurrent ? reveal : undefined}>
             ${icon(is_folder ? "folder" : "file")}${shortened(name)}
             ${is_folder && html`<span class="count">${count(keys)}${page.is_partial && "+"}</span>`}
             <span class="size">${bytes >= 0 && size(bytes) + (is_folder && page.areSizesPartial ? "+" : "")}</span>
@@ -130,15 +144,30 @@ export class Tree extends Component {
     const pager = (/** @type {string} */ label, /** @type {string} */ to) => html`
       <li><button type="button" class="quiet more" tabindex="-1"
         onClick=${(/** @type {Event} */ event) => turn(event, to)}>${label}</button></li>`;
+    const { path } = this.props;
+    const selected = path.startsWith(prefix) ? (foldersOf(path).find(({ length }) => length > prefix.length) ?? path) : "";
     return loaded(
       { id: [prefix, start], what: "the keys", every: 3, load },
       (page) => html`
       <ul>
+        ${selected > prefix && selected < start && this.rowOutsidePage(prefix, selected)}
         ${start && pager("Back to the first", "")}
         ${page.children.map((child) => this.row(prefix, child, page))}
         ${page.next && pager(`Next ${PAGE}`, page.next)}
+        ${page.next && selected >= page.next && this.rowOutsidePage(prefix, selected)}
       </ul>`,
     );
+  }
+
+  /**
+   * The selection shows whichever page its folder is at.
+   * @param {string} prefix
+   * @param {string} path
+   */
+  rowOutsidePage(prefix, path) {
+    const load = (/** @type {AbortSignal} */ signal) => listFolder(prefix, path, 1, signal).catch(() => null);
+    const source = { id: [prefix, path], what: "the selection", every: 3, isQuiet: true, load };
+    return loaded(source, (page) => page?.children[0]?.path === path && this.row(prefix, page.children[0], page));
   }
 
   render() {

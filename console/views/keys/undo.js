@@ -1,15 +1,17 @@
 // Takes the keys below a prefix back to an earlier moment: first the plan, then the writes.
 
-import { actionOf, describeMoment, momentOf, undo } from "../../api/history.js";
+import { actionOf, describeMoment, isLeased, momentOf, undo } from "../../api/history.js";
 import { isReadOnly, refreshes, writesGoElsewhere } from "../../api/state.js";
 import { fromText, toText } from "../../lib/bytes.js";
 import { count, plural } from "../../lib/format.js";
 import { go, link } from "../../lib/route.js";
 import { toast } from "../../ui/dialog.js";
+import { AskBeforeLeaving } from "../../ui/guards.js";
 import { Component, changed, html, submitted } from "../../ui/html.js";
 import { loaded } from "../../ui/load.js";
 import { authorNote, badge, empty, field, keyText, notice, table, writeFailure } from "../../ui/parts.js";
-import { preview } from "./changes.js";
+import { preview } from "../../ui/preview.js";
+import { outsideNotice } from "./outside.js";
 
 const mayApply = () => !isReadOnly() && !writesGoElsewhere();
 
@@ -22,7 +24,7 @@ const mayApply = () => !isReadOnly() && !writesGoElsewhere();
  */
 
 /** @type {Record<string, string>} Why a key is left as it is. */
-export const VERDICTS = {
+const VERDICTS = {
   CHANGED_MORE_THAN_ONCE: "it changed more than once",
   CHANGED_AFTER_UNTIL: "it changed again later",
   CHANGED_MEANWHILE: "it changed meanwhile",
@@ -81,11 +83,14 @@ function row(step) {
   const { difference: { key, before, after }, verdict } = step;
   const [old, now] = [before, after].map((version) => (version && !version.deleted ? version : null));
   const action = badge(TONES[actionOf(step)], actionOf(step));
-  const absent = html`<span class="note">absent</span>`;
+  const shown = (/** @type {typeof old} */ version) =>
+    version
+      ? html`${preview(key, version)}${isLeased(version) && badge("", "lease")}`
+      : html`<span class="note">absent</span>`;
   return [
     html`<a href=${link("keys", { key, tab: "history" })}>${keyText(key)}</a>`,
-    old ? preview(key, old) : absent,
-    html`${now ? preview(key, now) : absent}${authorNote(after)}`,
+    shown(old),
+    html`${shown(now)}${authorNote(after)}`,
     verdict === "REVERT" ? action : html`${badge("warn", "keep")} <span class="note">${VERDICTS[verdict]}</span>`,
   ];
 }
@@ -136,6 +141,8 @@ class Plan extends Component {
     const wanted = wantedOf(plan.counts, force);
     const parts = byAction((action) => wantedOf(plan.actions[action], force), "will be ");
     return html`
+      ${plan.expiring > 0 && notice("warn", `${plural(plan.expiring, "key")} had a lease then. A key that is reverted ` +
+        "gets its lease back, and is deleted when that ends.")}
       <div class="bar spread plan">
         <p><strong>${plural(wanted, "key")} to revert</strong>${parts && ` (${parts})`},
           ${" "}${count(totalOf(plan) - wanted)} to keep</p>
@@ -145,7 +152,7 @@ class Plan extends Component {
               Also overwrite ${plural(conflicts, "conflict")}</label>`}
         ${progress !== undefined
           ? html`<progress aria-label="Progress" max=${totalOf(plan)} value=${progress} />
-              <button type="button" onClick=${() => this.controller.abort()}>Stop</button>`
+              <button type="button" onClick=${() => this.controller.abort()}>Stop</button><${AskBeforeLeaving} />`
           : mayApply() && html`<button type="button" class="danger" disabled=${!wanted} onClick=${this.apply}>
             Revert ${plural(wanted, "key")}</button>`}
       </div>
@@ -196,7 +203,7 @@ export class Undo extends Component {
       const job = { prefix: path, to: first.revision, until: last?.revision ?? 0, includeLeased };
       const planning = undo("plan", job, signal, (sofar) => this.setState({ found: totalOf(sofar) }));
       const plan = await planning.finally(() => this.setState({ found: 0 }));
-      return { first, last, job, plan };
+      return { first, last, job, plan, outside: await outsideNotice(job, plan, signal) };
     };
     return html`
       <form class="bar fields" onSubmit=${this.preview}>
@@ -207,13 +214,15 @@ export class Undo extends Component {
       </form>
       ${this.state.found ? html`<p class="note">Found ${plural(this.state.found, "changed key")} so far …</p>` : null}
       ${to
-        ? loaded({ id: [round, includeLeased], what: "the plan", every: 0, load }, ({ first, last, job, plan }) => html`
+        ? loaded({ id: [round, includeLeased], what: "the plan", every: 0, load },
+          ({ first, last, job, plan, outside }) => html`
             <p class="note">
               Back to ${describeMoment(first)}${last && `, undoing the changes up to ${describeMoment(last)}`}.</p>
             ${(plan.hasLeased || includeLeased) && mayApply() && html`
               <label class="check"><input type="checkbox" name="leased" checked=${includeLeased}
                 onChange=${changed(({ checked }) => this.setState({ includeLeased: checked }))} />
                   Include keys with a live lease, such as held locks</label>`}
+            ${outside}
             <${Attempts} job=${job} plan=${plan} />`)
         : empty("clock", "Roll back to an earlier point in time",
           html`The preview compares that point in time with now, and writes nothing.

@@ -1,5 +1,6 @@
 // Rates and latencies of the last hour, from the samples that the members keep.
 
+import { currentCheckup } from "../../api/cluster.js";
 import { HOUR_MS, SAMPLE_MS, timeline } from "../../api/timeline.js";
 import { latency, rounded, size } from "../../lib/format.js";
 import { Chart } from "../../ui/chart.js";
@@ -12,7 +13,7 @@ import { Card, choice, empty } from "../../ui/parts.js";
 const SPANS = { "5 min": HOUR_MS / 12, "15 min": HOUR_MS / 4, "1 hour": HOUR_MS };
 
 /** The samples of all members as one: the sum of their requests, and the latency of the slowest. */
-export function clusterSamples() {
+function clusterSamples() {
   /** @type {Map<number, Sample>} */
   const byTime = new Map();
   for (const sample of [...timeline.values()].flatMap(({ samples }) => samples)) {
@@ -31,6 +32,16 @@ export function clusterSamples() {
     );
   }
   return [...byTime.values()].sort((a, b) => a.time_ms - b.time_ms);
+}
+
+/** The last ten seconds of the cluster, if they are known. Members end a sample at slightly different times. */
+export function lastSample() {
+  const checkup = currentCheckup();
+  if (!checkup) return undefined;
+  const ends = checkup.members
+    .map(({ member, status }) => (status && timeline.get(member.name)?.samples.at(-1)?.time_ms) ?? 0)
+    .filter((end) => end > checkup.now_ms - 1.5 * SAMPLE_MS);
+  return clusterSamples().find(({ time_ms }) => time_ms === Math.min(...ends));
 }
 
 /**

@@ -1,5 +1,8 @@
-// The findings of `kvorum doctor`.
+// The findings of `kvorum doctor`, and those of the page itself.
 
+import { currentCheckup, nameOf } from "../../api/cluster.js";
+import { findings, isHealthy } from "../../api/findings.js";
+import { state } from "../../api/state.js";
 import { html } from "../../ui/html.js";
 import { Card, badge, notice, withCode } from "../../ui/parts.js";
 
@@ -7,20 +10,17 @@ const WHERE_TO_RUN =
   "Give each kvorum command this cluster's `--context` or `--endpoints`, " +
   "except those that use a machine's own files: `recover`, `restore`, `serve` and `cert`.";
 
-/** @param {{ checkup: typeof import("../../api/messages.js").Checkup }} props */
-export function Findings({ checkup }) {
-  const { findings } = checkup;
-  if (!findings.length)
-    return notice(
-      "good",
-      html`<strong>No problems found</strong> in disks, network, clocks, certificates, quota and access.`,
-    );
-
-  const viewer = checkup.members.find(({ member }) => member.id === checkup.member_id)?.member.name ?? "one member";
+export function Findings() {
+  const found = findings();
+  if (!found.length) {
+    const text = html`<strong>No problems found</strong> in disks, network, clocks, certificates, quota and access.`;
+    return isHealthy() && notice(state.settings.interval ? "good" : "info", text);
+  }
+  const viewer = nameOf(currentCheckup()?.member_id ?? "");
   return html`
     <${Card} title="Findings" note=${html`<code>kvorum doctor</code>`}>
       <ul class="findings">
-        ${findings.map(({ severity, problem, cause, advice, command }) => html`
+        ${found.map(({ severity, problem, cause, advice, command }) => html`
           <li>
             ${severity === "CRITICAL" ? badge("bad", "critical") : badge("warn", "warning")}
             <div>
@@ -31,7 +31,7 @@ export function Findings({ checkup }) {
           </li>`)}
       </ul>
       <p class="note">
-        This is the view of ${viewer}. ${withCode(WHERE_TO_RUN)}
+        ${viewer && `This is the view of ${viewer}. `}${withCode(WHERE_TO_RUN)}
       </p>
     <//>`;
 }

@@ -8,11 +8,23 @@ import { Card, badge, table } from "../../ui/parts.js";
 
 /** @typedef {import("../../api/cluster.js").Member} Member */
 
-/** @type {Record<string, string>} */
-const TONES = { leader: "info", follower: "good", candidate: "warn", locked: "warn", down: "bad" };
+/** @type {Record<import("../../api/cluster.js").Standing, string>} */
+const TONES = { up: "good", leaderless: "warn", waiting: "warn", silent: "bad", locked: "warn", unchecked: "" };
+
+/**
+ * The Raft role of a member that is up, and the standing of any other.
+ * @param {Member} member
+ */
+function roleOf({ standing, metrics, report }) {
+  if (!metrics) return standing;
+  return report?.member.suffrage === "SUFFRAGE_LEARNER" ? "learner" : metrics.role;
+}
 
 /** @param {Member} member */
-export const roleBadge = ({ role }) => badge(`role ${TONES[role] ?? ""}`, role);
+const toneOf = (member) => (member.standing === "up" && roleOf(member) === "leader" ? "info" : TONES[member.standing]);
+
+/** @param {Member} member */
+export const roleBadge = (member) => badge(`role ${toneOf(member)}`, roleOf(member));
 
 /**
  * How far a member's applied index is behind the highest commit index.
@@ -20,6 +32,8 @@ export const roleBadge = ({ role }) => badge(`role ${TONES[role] ?? ""}`, role);
  * @param {Member[]} all
  */
 export function lagOf(member, all) {
+  // Without the leader, a member cannot know how far the cluster is.
+  if (member.standing !== "up") return "–";
   // The reports of one checkup are from nearly the same moment; the page's probes are not.
   const applied = member.report?.status?.applied_index ?? member.metrics?.applied;
   if (applied === undefined) return "–";
@@ -31,12 +45,14 @@ export function lagOf(member, all) {
 }
 
 /**
- * What is wrong with the way to a member; empty if nothing is.
+ * What is wrong with a member, in a few words; empty if nothing is. The findings say more.
  * @param {Member} member
  */
-export function troubleOf({ probe, report, metrics }) {
+export function troubleOf({ standing, probe, report }) {
   if (probe?.error?.failure === "login") return "does not accept this login";
-  if (!metrics) return probe?.error ? `${probe.error.message}, for ${duration(Date.now() - (probe.since ?? 0))}` : "";
+  if (standing === "waiting") return "runs, but serves no clients";
+  if (standing === "silent") return probe ? `no answer for ${duration(Date.now() - probe.since)}` : "no answer";
+  if (standing === "leaderless") return "has no leader";
   return report?.reach === "UNREACHABLE" ? "other members cannot reach it" : "";
 }
 

@@ -16,7 +16,9 @@ const TABLES = /** @type {const} */ (["clients", "connections", "users", "prefix
  */
 function busiest(top, name) {
   if (!top[name].length) return empty("clock", `No ${name} in the last minute`);
-  const perSecond = (/** @type {number} */ amount) => amount / Math.max(1, top.window_ms / 1000);
+  const perSecond = (/** @type {typeof messages.Load} */ load, /** @type {"calls" | "writes" | "bytes"} */ field) =>
+    load[field] / Math.max(1, (load.window_ms || top.window_ms) / 1000);
+  const mark = top.is_estimated ? "~" : "";
   const named = (/** @type {string} */ bytes) => {
     if (!bytes) return html`<span class="note">none</span>`;
     return name === "keys" || name === "prefixes"
@@ -29,9 +31,9 @@ function busiest(top, name) {
     top[name].map((load) => [
       html`<span class="clip" title=${toEscaped(load.name)}>${named(load.name)}</span>`,
       meter(load.calls / top.total.calls),
-      rounded(perSecond(load.calls)),
-      rounded(perSecond(load.writes)),
-      size(Math.round(perSecond(load.bytes))),
+      mark + rounded(perSecond(load, "calls")),
+      mark + rounded(perSecond(load, "writes")),
+      mark + size(Math.round(perSecond(load, "bytes"))),
     ]),
   );
 }
@@ -80,7 +82,7 @@ export class Top extends Component {
           </div>
           ${top.missing.length > 0 && notice("warn", `Not counted: ${listed(top.missing)}.`)}
           ${busiest(top, name)}
-          ${top[name].length > 0 && html`<p class="note">The counts of busy connections are estimates.</p>`}
+          ${top.is_estimated && html`<p class="note">~ estimated: under this load, the members count a sample</p>`}
           ${held(top)}
           ${slow(top)}`)}
       <//>`;

@@ -1,5 +1,6 @@
 // The ends of the members' logs side by side, with one sentence for each entry.
 
+import { state } from "../../api/state.js";
 import { termStarts, timeline } from "../../api/timeline.js";
 import { count, listed } from "../../lib/format.js";
 import { html } from "../../ui/html.js";
@@ -13,6 +14,10 @@ import { Card, skeleton, table } from "../../ui/parts.js";
 
 /** Entries shown at the end of the longest log, and at the end of each other one. */
 const [HEAD, TAIL] = [10, 2];
+const KINDS =
+  "A “session” entry registers a client, so that a retry of its write applies only once. A “clock” entry records the " +
+  "time, by which the history is searched.";
+const DEMO_KINDS = " To measure each pause, the demo's own client deletes a key that does not exist.";
 /** @type {Record<Stage, string>} */
 const WORDS = {
   applied: "applied",
@@ -34,7 +39,7 @@ function logOf({ member, status }, all) {
   const probed = all.find(({ name }) => name === member.name)?.metrics;
   return {
     name: member.name,
-    isLive: Boolean(status || (probed && probed.lastIndex === last?.status?.last_index)),
+    isLive: Boolean(probed && (status || probed.lastIndex === last?.status?.last_index)),
     isVoter: member.suffrage !== "SUFFRAGE_LEARNER",
     status: status ?? last?.status ?? null,
     // A restarted member may have replaced the entries that it reported before.
@@ -64,24 +69,46 @@ function stageOf(log, index) {
 }
 
 /**
+ * The most voters that are shown with the same entry at an index. Entries are the same if their terms are, or if both
+ * are committed.
+ *
  * @param {Log[]} logs
- * @param {Stage[]} stages of one entry in each log
+ * @param {Stage[]} stages of the index in each log
+ * @param {number} index
  */
-function explain(logs, stages) {
+function holdersOf(logs, stages, index) {
+  const copies = logs.flatMap((log, at) =>
+    log.isVoter && stages[at] !== "missing" && stages[at] !== "unknown"
+      ? [{ term: entryAt(log, index)?.term, isCommitted: stages[at] === "applied" || stages[at] === "committed" }]
+      : []);
+  const committed = copies.filter(({ isCommitted }) => isCommitted);
+  /** @type {(one: (typeof copies)[number], other: (typeof copies)[number]) => boolean} */
+  const isSame = (one, other) =>
+    one === other || (one.isCommitted && other.isCommitted) || (one.term !== undefined && one.term === other.term);
+  const counts = (committed.length ? committed : copies).map((one) => copies.filter((other) => isSame(one, other)).length);
+  return Math.max(0, ...counts);
+}
+
+/**
+ * @param {Log[]} logs
+ * @param {Stage[]} stages of one index in each log
+ * @param {number} index
+ */
+function explain(logs, stages, index) {
   const names = (/** @type {Stage[]} */ ...wanted) =>
     logs.filter((_, at) => wanted.includes(stages[at])).map(({ name }) => name);
   const [applied, stale, lacking] = [names("applied"), names("stale"), names("missing")];
   if (applied.length === logs.length) return "Every member has applied it.";
   if (stale.length) return `The entry on ${listed(stale)} is from a deposed leader and will be replaced.`;
+  const voters = logs.filter(({ isVoter }) => isVoter);
+  const [holders, majority] = [holdersOf(logs, stages, index), Math.floor(voters.length / 2) + 1];
   if (names("applied", "committed").length) {
-    if (lacking.length) return `A majority has it, so it is committed without ${listed(lacking)}.`;
+    // The logs were read at slightly different times, so a committed entry may show on fewer members than have it.
+    if (lacking.length && holders >= majority) return `A majority has it, so it is committed without ${listed(lacking)}.`;
     return applied.length
       ? `It is committed, and applied on ${listed(applied)}.`
       : "It is committed and about to be applied.";
   }
-  const voters = logs.filter(({ isVoter }) => isVoter);
-  const holders = voters.filter(({ name }) => names("replicating").includes(name)).length;
-  const majority = Math.floor(voters.length / 2) + 1;
   if (holders >= majority) return "A majority has it; it is committed when a leader has their confirmation.";
   return `It is being replicated: it is on ${holders} of ${voters.length} voters, and a commit needs ${majority}.`;
 }
@@ -116,7 +143,7 @@ export function Logs({ reports, all }) {
         html`<b>${entry?.kind ?? "entry"}</b>${entry && html`<small>term ${entry.term}</small>`}`;
       return html`<span class="entry ${stage}">${what}<em>${WORDS[stage]}</em></span>`;
     });
-    const row = [count(index), ...cells, explain(logs, stages)];
+    const row = [count(index), ...cells, explain(logs, stages, index)];
     const skipped = at ? indexes[at - 1] - index - 1 : 0;
     return skipped
       ? [["⋮", ...logs.map(() => ""), html`<span class="note">${count(skipped)} more</span>`], row]
@@ -129,5 +156,6 @@ export function Logs({ reports, all }) {
     <${Card} title="Logs" note="newest entry first">
       <div class="logs">
         ${rows.length ? table("Log entries", ["#Index", ...headings, "What happens"], rows) : skeleton()}</div>
+      <p class="note">${KINDS}${state.config?.demo && DEMO_KINDS}</p>
     <//>`;
 }

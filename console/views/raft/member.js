@@ -85,11 +85,11 @@ class Request extends Component {
 
 /** @param {{ member: Member, all: Member[] }} props */
 export function MemberCard({ member, all }) {
-  const { name, address, base, role, metrics } = member;
+  const { name, address, base, metrics } = member;
   const done = state.demo.get(name) ?? "running";
   const trouble = done === "running" && troubleOf(member);
   return html`
-    <article class="card member ${role}" data-member=${name}>
+    <article class="card member" data-member=${name}>
       <header><h2>${name}</h2>${roleBadge(member)}${done !== "running" && badge("bad", done.replace("-", " "))}
         <span class="note">${address}</span></header>
       ${facts([
