@@ -1,5 +1,5 @@
-// What the page knows about the members. It has two sources: its own probe of each member, and the checkup of one member,
-// which asks the others. A fact counts only while it is fresh, and of two facts about a member the newer one wins.
+// What the page knows about the members. It has two sources: its own probe of each member, and the checkup of one
+// member, which asks the others. A fact counts only while it is fresh, and of two facts the newer one wins.
 
 import { PROBE_TIMEOUT } from "./member.js";
 import { endpoints, state } from "./state.js";
@@ -9,8 +9,8 @@ import { endpoints, state } from "./state.js";
  * @typedef {import("./state.js").Report} Report
  * @typedef {import("./state.js").Probe} Probe
  * @typedef {{ name: string, address: string, base: string | null }} Route `base` is `null` if the page cannot call it
- * @typedef {"up" | "leaderless" | "waiting" | "silent" | "locked" | "unchecked"} Standing A member that is `up` knows the
- *   leader. One that is `waiting` runs, but serves no clients. One that is `locked` wants a login.
+ * @typedef {"up" | "leaderless" | "waiting" | "silent" | "locked" | "unchecked"} Standing A member that is `up` knows
+ *   the leader. One that is `waiting` runs, but serves no clients. One that is `locked` wants a login.
  * @typedef {object} Facts
  * @property {Standing} standing
  * @property {Metrics | undefined} metrics of a member that is up or leaderless
@@ -113,8 +113,8 @@ const routes = () =>
 
 /** The members as the cluster lists them. The page's own list counts only until a member answers. */
 function roster() {
-  if (state.checkup)
-    return state.checkup.members.map(({ member }) => ({ name: member.name, address: addressOf(member.client_urls[0]) }));
+  const listed = state.checkup?.members.map(({ member }) => member);
+  if (listed) return listed.map(({ name, client_urls }) => ({ name, address: addressOf(client_urls[0]) }));
   const told = [...state.probes.values()].find(({ metrics }) => metrics)?.metrics;
   const names = told ? [told.name, ...told.peers].sort() : routes().map(({ name }) => name);
   return [...new Set(names)].map((name) => ({ name, address: "" }));

@@ -1,5 +1,5 @@
-// What is wrong, and the cluster in one line. Findings about who answers and who leads follow from `cluster.js`, so they
-// agree with the table of members. They have the words of `kvorum doctor` where the checkup finds the same.
+// What is wrong, and the cluster in one line. Findings about who answers and who leads follow from `cluster.js`, so
+// they agree with the table of members. They have the words of `kvorum doctor` where the checkup finds the same.
 
 import { listed, plural, sentence } from "../lib/format.js";
 import { currentCheckup, isAllSilent, leadership, members, needsLogin, reasonOf, strays } from "./cluster.js";
@@ -55,7 +55,8 @@ function ofMember(member, hasLeader) {
   const severity = report?.member.suffrage === "SUFFRAGE_LEARNER" ? "WARNING" : "CRITICAL";
   if (standing === "waiting") {
     const problem = `${name} runs, but takes no part in the cluster.`;
-    return finding(severity, [problem, sentence(reasonOf(member), false), "Do what its message says, or read its log."]);
+    const cause = sentence(reasonOf(member), false);
+    return finding(severity, [problem, cause, "Do what its message says, or read its log."]);
   }
   if (standing === "silent" && !reported("idle-learner", name)) {
     const cause = sentence(probe?.error?.message ?? "it is stopped or hangs");
@@ -63,8 +64,8 @@ function ofMember(member, hasLeader) {
     return (report && reported("member-down", name)) ?? own;
   }
   if (standing !== "leaderless" || !hasLeader) return null;
-  const texts = [`${name} is cut off from the majority.`, "It runs, but does not hear the leader.", "Repair the network."];
-  return reported("cut-off", name) ?? finding(severity, texts);
+  const [problem, cause] = [`${name} is cut off from the majority.`, "It runs, but does not hear the leader."];
+  return reported("cut-off", name) ?? finding(severity, [problem, cause, "Repair the network."]);
 }
 
 /**
@@ -74,7 +75,7 @@ function ofMember(member, hasLeader) {
 function unreached({ name, standing, report }) {
   if (standing !== "up" || report?.reach !== "UNREACHABLE") return null;
   const cause = "It answers this page, but has not answered the member that checked the cluster.";
-  return finding("WARNING", [`${name} was not checked.`, cause, "If that lasts, check the network between the members."]);
+  return finding("WARNING", [`${name} was not checked.`, cause, "If that lasts, check the members' network."]);
 }
 
 /** @param {ReturnType<typeof strays>[number]} stray */
@@ -137,7 +138,8 @@ export function summary() {
   if (needsLogin()) return { tone: "warn", text: "Log in to see this cluster" };
   if (state.config && isAllSilent()) return { tone: "bad", text: "No member answers" };
   const all = members();
-  if (!all.some(({ metrics, standing }) => metrics || standing === "waiting")) return { tone: "", text: "Connecting …" };
+  const isAnyRunning = all.some(({ metrics, standing }) => metrics || standing === "waiting");
+  if (!isAnyRunning) return { tone: "", text: "Connecting …" };
   const worst = findings().at(0);
   if (worst) return { tone: worst.severity === "CRITICAL" ? "bad" : "warn", text: census(all), worst };
   return { tone: isHealthy() && state.settings.interval ? "good" : "", text: census(all) };

@@ -2,7 +2,7 @@
 
 import { hasNoLeader, isAnswering, leadership, members } from "./cluster.js";
 import { CallError, PROBE_TIMEOUT, call, failureOf, isStatusToken } from "./member.js";
-import { decode } from "./messages.js";
+import { Permits, decode } from "./messages.js";
 import { endpoints, isReadOnly, noteProbe, state, update, updates, writesGoElsewhere } from "./state.js";
 
 /** @type {Set<{ base: string, controller: AbortController }>} */
@@ -144,7 +144,18 @@ export async function authenticate(name, password) {
 }
 
 /**
- * Ends the token of a login at all members. Resolves to `false` if it may still be valid although the members could end it.
+ * The user of an API token; empty if authentication is off. It needs no leader.
+ * @param {string} token
+ */
+export async function userOfToken(token) {
+  const options = { json: {}, headers: { ...DEADLINE, "kvorum-consistency": "local" }, session: { user: "", token } };
+  await firstSignOfLife();
+  return decode(Permits, await callAny("kvorum/permits", options)).user;
+}
+
+/**
+ * Ends the token of a login at all members. They refuse that for an API token and a JWT.
+ * Resolves to `false` if none answers.
  * @param {import("./member.js").Session} session
  */
 export async function endToken(session) {

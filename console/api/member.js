@@ -66,7 +66,8 @@ export const messageOf = (error) => (error instanceof Error ? error.message : St
  * Whether a request was refused for its size, by a member or by a proxy.
  * @param {unknown} error
  */
-export const isTooLarge = (error) => error instanceof CallError && !error.isUncertain && /too many|large/i.test(error.message);
+export const isTooLarge = (error) =>
+  error instanceof CallError && !error.isUncertain && /too many|large/i.test(error.message);
 
 /**
  * @param {Response} response
@@ -180,8 +181,7 @@ export async function call(base, path, options) {
     const message = isUnknownPath ? "Not Found" : answer?.message || text.trim().slice(0, 500);
     throw refusal(response, message || `HTTP ${response.status}`, options);
   }
-  if (answer === null && response.status !== 204)
-    throw new CallError("unreachable", "the answer is not from a kvorum member", options.isWrite);
+  if (answer === null) throw new CallError("unreachable", "the answer is not from a kvorum member", options.isWrite);
   return answer;
 }
 

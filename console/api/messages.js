@@ -119,6 +119,11 @@ export const Checkup = {
   member_id: ID, now_ms: 0, members: [Report], findings: [Finding], is_auth_enabled: FLAG, auth_revision: 0,
 };
 
+// kvorum.v1.Tokens.
+
+export const ApiToken = { user: "", name: "", created_ms: 0, expires_ms: 0, is_expired: FLAG };
+export const ApiTokens = { tokens: [ApiToken] };
+
 // kvorum.v1.Site.
 
 export const Site = {

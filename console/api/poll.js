@@ -20,7 +20,10 @@ const CHECKUP_DEADLINE = { "grpc-timeout": "3S" };
 /** @type {Set<string>} */
 const running = new Set();
 let configReadAt = 0;
-/** @type {{ at: number, hash?: string, revision?: number }} When the rights were last asked for, and where they were read. */
+/**
+ * When the rights were last asked for, and at which URL and revision of the accounts they were read.
+ * @type {{ at: number, hash?: string, revision?: number }}
+ */
 let rightsRead = { at: 0 };
 /** @type {ReturnType<typeof setTimeout> | undefined} */
 let timer;
@@ -85,7 +88,9 @@ async function probeMember(base, isCurrent) {
   noteBalancer(base, result.name);
   noteProbe(base, { metrics: result }, askedAt);
   // Reads that have found no better member may wait for one that is still silent.
-  if (!before?.metrics) for (const [other, { error }] of state.probes) if (error?.failure === "unreachable") abandonReads(other);
+  if (!before?.metrics) {
+    for (const [other, { error }] of state.probes) if (error?.failure === "unreachable") abandonReads(other);
+  }
   // A member that was locked answers again: authentication was disabled.
   const isUnlocked = before?.error?.failure === "login";
   update({ isLoginWanted: state.isLoginWanted && !isUnlocked });

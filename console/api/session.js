@@ -1,9 +1,9 @@
-// The login, and the life of all that it has loaded. That goes when the login ends, and when the user or the permissions
-// change. Only an unsaved edit stays, out of sight. The password goes no further than into the one call.
+// The login, and the life of all that it has loaded. That goes when the login ends, and when the user or the
+// permissions change. Only an unsaved edit stays, out of sight. The password goes no further than into the one call.
 
 import { keptLogin } from "../lib/storage.js";
 import { needsLogin } from "./cluster.js";
-import { authenticate, endToken } from "./gateway.js";
+import { authenticate, endToken, userOfToken } from "./gateway.js";
 import { failureOf, messageOf } from "./member.js";
 import { changeSettings, refreshes, state, update, updates } from "./state.js";
 import { forgetTimeline } from "./timeline.js";
@@ -90,6 +90,20 @@ export async function logIn(name, password) {
       throw new Error(`${messageOf(error)}; check that a majority of the members run`, { cause: error });
     }
     throw messageOf(error).includes("authentication failed") ? new Error("wrong user or password") : error;
+  }
+}
+
+/** @param {string} token an API token */
+export async function logInWithToken(token) {
+  const refusal = new Error("the cluster does not know this token, or it has expired");
+  // Other characters cannot be sent in a header.
+  if (!/^[!-~]+$/.test(token)) throw refusal;
+  try {
+    const user = await userOfToken(token);
+    if (user) become({ user, token });
+    else become(null, true);
+  } catch (error) {
+    throw failureOf(error) === "login" ? refusal : error;
   }
 }
 

@@ -66,7 +66,7 @@ export const state = {
   probes: new Map(),
   /** @type {Set<string>} The bases at which several members answer, as behind a balancer. */
   balanced: new Set(),
-  /** @type {(typeof import("./messages.js").Checkup & { askedAt: number, at: number }) | null} The last, however old. */
+  /** @type {(typeof import("./messages.js").Checkup & { askedAt: number, at: number }) | null} The last one. */
   checkup: null,
   /** @type {unknown} Why the newest checkup has failed. */
   checkupError: null,

@@ -1,8 +1,13 @@
 """Logins, permissions, and the view Access."""
 
+import json
+import re
+
 import pytest
+from gateway import call
 from store import KVORUM, ME, ROOT, Store, prefix_range, served
 from test_cluster import send
+from waiting import NotYet
 
 
 @pytest.fixture(scope="module")
@@ -164,5 +169,39 @@ def test_logout_reaches_each_tab_and_ends_the_token(blank, guarded):
         blank.driver.switch_to.window(first)
         blank.click("Log out")
         blank.driver.switch_to.window(second)
-        blank.sees("This cluster needs a user and a password.")
+        blank.sees("This cluster needs a")
         assert "own/" not in blank.text("body")
+
+    def is_refused():
+        try:
+            call(guarded.client(1), "kv/range", prefix_range("own/"), headers={"Authorization": token})
+        except NotYet as error:
+            return "invalid auth token" in str(error)
+
+    token = json.loads(login)["session"]["token"]
+    blank.wait("the end of the token", is_refused)
+
+
+def test_api_token_logs_in_is_listed_with_its_expiry_and_outlasts_a_logout(blank, guarded):
+    token = guarded.call("kvorum/token/create", user=ROOT[0], name="console", valid_ms=3 * 86_400_000)["token"]
+    blank.open(guarded.url(), "#/access")
+
+    def log_in_with(text):
+        blank.click("API token")
+        blank.fill(".login", token=text)
+        blank.click("Log in", ".login")
+
+    log_in_with(token[:-4])
+    blank.sees("The cluster does not know this token", "[role=alert]")
+    log_in_with(token)
+    blank.sees("root", ".user strong")
+    [[user, name, _, expiry]] = blank.wait("the token", lambda: blank.rows("All API tokens"))
+    assert (user, name) == ("root", "console") and re.search(r"in (2 d 23 h|3 d)$", expiry)
+    assert token not in blank.driver.page_source
+    blank.audit("tokens")
+
+    blank.click("Log out")
+    log_in_with(token)
+    blank.sees("console", "table[aria-label='All API tokens']")
+    guarded.call("kvorum/token/revoke", user=ROOT[0], name="console")
+    blank.sees("The login of root has ended.")

@@ -2,7 +2,7 @@
 
 import { Component } from "./html.js";
 
-/** A button that has appeared under the pointer takes no click for this time, in ms. People need it to see the change. */
+/** A button that has appeared under the pointer takes no click until the user can have seen it, in ms. */
 const SETTLE_MS = 600;
 /** All buttons but those that only show or copy something. */
 const GUARDED = "button:not(.quiet, [aria-pressed], [aria-expanded], .value *)";
@@ -13,7 +13,7 @@ const GUARDED = "button:not(.quiet, [aria-pressed], [aria-expanded], .value *)";
  */
 const offerOf = (button) => (button?.matches(":enabled") ? `${button.ariaLabel} ${button.textContent}` : "");
 
-/** Drops the second click of a double click, and a click on a button that has just taken the place of something else. */
+/** Drops the second click of a double click, and a click on a button that has just appeared under the pointer. */
 export function guardClicks() {
   /** `changedAt` is when the page, and not the user, has last changed what is under the pointer. */
   const pointer = { x: -1, y: -1, offer: "", changedAt: -Infinity };

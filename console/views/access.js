@@ -1,11 +1,11 @@
-// Users, roles, and whether a user may read and write a key.
+// Users, roles, API tokens, and whether a user may read and write a key.
 
 import { read } from "../api/gateway.js";
 import { failureOf } from "../api/member.js";
-import { AuthStatus, Permits, Role, Roles, Users } from "../api/messages.js";
+import { ApiTokens, AuthStatus, Permits, Role, Roles, Users } from "../api/messages.js";
 import { state } from "../api/state.js";
 import { fromEscaped, fromText, prefixEnd, toEscaped, toText } from "../lib/bytes.js";
-import { count, listed } from "../lib/format.js";
+import { count, duration, listed, time } from "../lib/format.js";
 import { go, link } from "../lib/route.js";
 import { Component, changed, html, submitted } from "../ui/html.js";
 import { loaded } from "../ui/load.js";
@@ -85,6 +85,31 @@ class Named extends Component {
   }
 }
 
+/** @param {typeof import("../api/messages.js").ApiToken} token */
+const tokenRow = ({ user, name, created_ms, expires_ms, is_expired }) => [
+  html`<strong>${toEscaped(fromText(user))}</strong>`,
+  name,
+  time(created_ms),
+  html`${time(expires_ms)}${" "}
+    ${is_expired ? badge("bad", "expired") : badge("", `in ${duration(expires_ms - Date.now())}`)}`,
+];
+
+/** Only administrators may list them. */
+function Tokens() {
+  const load = (/** @type {AbortSignal} */ signal) =>
+    read("kvorum/token/list", {}, ApiTokens, signal).catch((error) => {
+      // Members of 0.7.0 have none.
+      if (failureOf(error) === "unsupported") return { tokens: [] };
+      throw error;
+    });
+  return html`
+    <${Card} title="API tokens" note=${html`<code>kvorum token list</code>`}>
+      ${loaded({ id: [], what: "the API tokens", every: 5, load }, ({ tokens }) => tokens.length
+        ? table("All API tokens", ["User", "Name", "Created", "Expires"], tokens.map(tokenRow))
+        : empty("key", "No API tokens", html`Create one with <code>kvorum token create USER --name NAME</code>.`))}
+    <//>`;
+}
+
 /**
  * @param {string} user
  * @param {string} key
@@ -131,6 +156,7 @@ export function Access({ params: { user: userBytes = "", key = "" } }) {
     <div class="columns even">
       <${Named} noun="User" column="Roles" names=${users} cell=${userCell} />
       <${Named} noun="Role" column="Permissions" names=${roles} cell=${roleCell} />
-    </div>`,
+    </div>
+    ${isAdmin && html`<${Tokens} />`}`,
   );
 }

@@ -86,8 +86,8 @@ export class Keys extends Component {
       <div class="browser">
         <nav class="card tree" aria-label="Key tree">
           <form onSubmit=${open}>
-            <input name="path" aria-label="Go to a key or folder" placeholder="Go to a key or folder/" autocomplete="off"
-              spellcheck=${false} />
+            <input name="path" aria-label="Go to a key or folder" placeholder="Go to a key or folder/"
+              autocomplete="off" spellcheck=${false} />
           </form>
           <${Tree} path=${key ?? path} isFolder=${!key} />
         </nav>

@@ -16,7 +16,8 @@ const UNDO_NOTE = "You can undo it until the history is compacted.";
  * @param {number} until
  * @param {number} [to]
  */
-const undoLink = (path, until, to = until - 1) => html`<a href=${link("keys", { path, tab: "undo", to, until })}>Undo</a>`;
+const undoLink = (path, until, to = until - 1) =>
+  html`<a href=${link("keys", { path, tab: "undo", to, until })}>Undo</a>`;
 
 /**
  * The count does not refresh by itself: it is what the user confirms.
@@ -51,7 +52,8 @@ export class DeleteFolder extends Component {
       throw error;
     }
     const { succeeded, deleted, revision } = result;
-    if (succeeded) return deleted ? html`Deleted ${plural(deleted, "key")}. ${undoLink(path, revision)}` : gone(revision);
+    if (deleted) return html`Deleted ${plural(deleted, "key")}. ${undoLink(path, revision)}`;
+    if (succeeded) return gone(revision);
     await this.count();
     this.setState({ isChanging: true });
     throw new Error("another client has written to this folder meanwhile: check the new count, and confirm again");

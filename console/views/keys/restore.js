@@ -1,5 +1,5 @@
-// The dialog that writes an old version of a key again. It compares that version with what the key holds now, and writes
-// only if the key still holds that.
+// The dialog that writes an old version of a key again. It compares that version with what the key holds now, and
+// writes only if the key still holds that.
 
 import { getKey, swap } from "../../api/keys.js";
 import { Confirm } from "../../ui/dialog.js";
@@ -47,8 +47,10 @@ export class Restore extends Component {
       ${present?.value === value
         ? html`<p>The key has this value already.</p>`
         : html`<${Difference} before=${present?.value ?? ""} after=${value} />`}
-      ${isLeaseAlive ? leaseChoice(lease) : lease && html`<p>The lease of that version has ended, so the key gets none.</p>`}
-      ${present?.lease && html`<label class="check" key=${present.lease}><input type="checkbox" name="leased" required />
+      ${isLeaseAlive && leaseChoice(lease)}
+      ${lease && !isLeaseAlive && html`<p>The lease of that version has ended, so the key gets none.</p>`}
+      ${present?.lease && html`<label class="check" key=${present.lease}>
+        <input type="checkbox" name="leased" required />
         Overwrite it although it has a live lease, and may be a held lock</label>`}`;
   }
 

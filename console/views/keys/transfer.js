@@ -57,9 +57,10 @@ class Transfer extends Component {
       });
     } catch (error) {
       const isInterrupted = isFolder && error instanceof CallError;
+      const progress = `It stopped after ${plural(this.state.handled ?? 0, "key")}.`;
       this.setState({
         error: isInterrupted
-          ? `${writeFailure(error, `It stopped after ${plural(this.state.handled ?? 0, "key")}.`)} It is safe to run it again.`
+          ? `${writeFailure(error, progress)} It is safe to run it again.`
           : writeFailure(error),
       });
     }

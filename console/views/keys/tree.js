@@ -36,7 +36,8 @@ function reveal(row) {
     const rows = row?.closest(".rows");
     if (!row || !rows) return;
     const [inner, outer] = [row.getBoundingClientRect(), rows.getBoundingClientRect()];
-    if (inner.top < outer.top || inner.bottom > outer.bottom) rows.scrollTop += inner.top - outer.top - outer.height / 2;
+    if (inner.top >= outer.top && inner.bottom <= outer.bottom) return;
+    rows.scrollTop += inner.top - outer.top - outer.height / 2;
   });
 }
 
@@ -145,7 +146,8 @@ export class Tree extends Component {
       <li><button type="button" class="quiet more" tabindex="-1"
         onClick=${(/** @type {Event} */ event) => turn(event, to)}>${label}</button></li>`;
     const { path } = this.props;
-    const selected = path.startsWith(prefix) ? (foldersOf(path).find(({ length }) => length > prefix.length) ?? path) : "";
+    const child = foldersOf(path).find(({ length }) => length > prefix.length) ?? path;
+    const selected = path.startsWith(prefix) ? child : "";
     return loaded(
       { id: [prefix, start], what: "the keys", every: 3, load },
       (page) => html`

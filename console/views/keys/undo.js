@@ -141,8 +141,8 @@ class Plan extends Component {
     const wanted = wantedOf(plan.counts, force);
     const parts = byAction((action) => wantedOf(plan.actions[action], force), "will be ");
     return html`
-      ${plan.expiring > 0 && notice("warn", `${plural(plan.expiring, "key")} had a lease then. A key that is reverted ` +
-        "gets its lease back, and is deleted when that ends.")}
+      ${plan.expiring > 0 && notice("warn", `${plural(plan.expiring, "key")} had a lease then. ` +
+        "A key that is reverted gets its lease back, and is deleted when that ends.")}
       <div class="bar spread plan">
         <p><strong>${plural(wanted, "key")} to revert</strong>${parts && ` (${parts})`},
           ${" "}${count(totalOf(plan) - wanted)} to keep</p>

@@ -85,8 +85,8 @@ function holdersOf(logs, stages, index) {
   /** @type {(one: (typeof copies)[number], other: (typeof copies)[number]) => boolean} */
   const isSame = (one, other) =>
     one === other || (one.isCommitted && other.isCommitted) || (one.term !== undefined && one.term === other.term);
-  const counts = (committed.length ? committed : copies).map((one) => copies.filter((other) => isSame(one, other)).length);
-  return Math.max(0, ...counts);
+  const meant = committed.length ? committed : copies;
+  return Math.max(0, ...meant.map((one) => copies.filter((other) => isSame(one, other)).length));
 }
 
 /**
@@ -104,7 +104,8 @@ function explain(logs, stages, index) {
   const [holders, majority] = [holdersOf(logs, stages, index), Math.floor(voters.length / 2) + 1];
   if (names("applied", "committed").length) {
     // The logs were read at slightly different times, so a committed entry may show on fewer members than have it.
-    if (lacking.length && holders >= majority) return `A majority has it, so it is committed without ${listed(lacking)}.`;
+    if (lacking.length && holders >= majority)
+      return `A majority has it, so it is committed without ${listed(lacking)}.`;
     return applied.length
       ? `It is committed, and applied on ${listed(applied)}.`
       : "It is committed and about to be applied.";
