@@ -5,7 +5,7 @@ use kvorum_model::{Command, KeyRange, PutRequest, RangeRequest};
 use super::{MemberApi, RECORD_OVERHEAD_BYTES};
 use crate::context::Context;
 use crate::errors::Cause;
-use crate::memory::write_queue::{BYPASS_BYTES_MAX, BYPASS_VISITS_MAX, NoTurn, Turn};
+use crate::memory::write_queue::{BYPASS_BYTES_MAX, BYPASS_VISITS_MAX, NoTurn, Turns};
 use crate::space::demand::{each_put, visits};
 
 /// A range is taken to have so many keys while the index cannot count them.
@@ -26,13 +26,6 @@ impl Cost {
     pub fn needs_turn(self) -> bool {
         self.bytes > BYPASS_BYTES_MAX || self.visits > BYPASS_VISITS_MAX
     }
-}
-
-/// The places of a write in the two queues. They are boxed, so that the future of a put stays small.
-#[derive(Default)]
-pub(super) struct Turns {
-    pub large: Option<Box<Turn>>,
-    pub costly: Option<Box<Turn>>,
 }
 
 impl MemberApi {

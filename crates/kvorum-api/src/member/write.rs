@@ -6,11 +6,11 @@ use kvorum_proto::Outcome;
 
 use super::access::answers::Answer;
 use super::quota::{Applicant, NearLimit};
-use super::turns::Turns;
 use super::{MemberApi, RECORD_OVERHEAD_BYTES, delegation};
 use crate::activity::trace;
 use crate::context::Context;
 use crate::errors::{Cause, RequestError};
+use crate::memory::write_queue::Turns;
 use crate::replica::admission::Admission;
 use crate::replica::need::Need;
 
@@ -95,7 +95,7 @@ impl MemberApi {
         let mut admission = Admission {
             handle: &self.handle,
             claim,
-            turn: turns.costly,
+            turns,
         };
         let deadline = context.deadline;
         let mut result = self
@@ -129,12 +129,7 @@ impl MemberApi {
             self.metrics.proposals_failed.add_one();
         }
         if result.is_ok() {
-            if let Some(turn) = turns.large {
-                turn.applied();
-            }
-            if let Some(turn) = admission.turn.take() {
-                turn.applied();
-            }
+            admission.turns.applied();
         }
         if !result
             .as_ref()

@@ -48,7 +48,7 @@ impl WriteQueue {
         WriteQueue(Arc::new(Mutex::new(Schedule::new(bytes_max))))
     }
 
-    /// Waits until a write may be proposed. The caller keeps the turn until the write is answered.
+    /// Waits until a write may be proposed. The turn is kept for as long as the write can be applied.
     pub async fn turn(&self, connection: usize, bytes: usize, deadline: Instant) -> Result<Turn, NoTurn> {
         let now = Instant::now();
         let (start, started) = oneshot::channel();
@@ -89,7 +89,7 @@ pub(crate) struct Turn {
 
 impl Turn {
     /// Ends the turn of a write that went through the log. Only such a write shows how fast the cluster is.
-    pub fn applied(self) {
+    fn applied(self) {
         let took = self.started.elapsed();
         self.queue.schedule().note_applied(self.ticket, took);
     }
@@ -98,5 +98,40 @@ impl Turn {
 impl Drop for Turn {
     fn drop(&mut self) {
         self.queue.schedule().leave(self.ticket);
+    }
+}
+
+/// The places of a write in the two queues. They are boxed, so that the future of a put stays small.
+#[derive(Default)]
+pub(crate) struct Turns {
+    pub large: Option<Box<Turn>>,
+    pub costly: Option<Box<Turn>>,
+}
+
+impl Turns {
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.large.is_none() && self.costly.is_none()
+    }
+
+    /// Ends the turns of a write that went through the log.
+    #[inline]
+    pub fn applied(&mut self) {
+        if !self.is_empty() {
+            self.take().for_each(Turn::applied);
+        }
+    }
+
+    /// Hands over the turns of a write that nobody waits for any more.
+    pub fn abandon(&mut self) -> impl Iterator<Item = Turn> {
+        self.take()
+            .inspect(|turn| turn.queue.schedule().note_abandoned(turn.ticket))
+    }
+
+    fn take(&mut self) -> impl Iterator<Item = Turn> {
+        [self.large.take(), self.costly.take()]
+            .into_iter()
+            .flatten()
+            .map(|turn| *turn)
     }
 }

@@ -1,7 +1,7 @@
-//! Keeps the space and the turn of a proposed write for as long as it can still be applied.
+//! Keeps the space and the turns of a proposed write for as long as it can still be applied.
 //!
 //! A write in the log is applied even if its caller has timed out or gone. If it stopped counting then, impatient callers could
-//! pass the quota, and give the applier any amount of work. Nobody learns the outcome of such an *abandoned* write, so it
+//! pass the quota, and put any amount of bytes and work ahead of other writes. Nobody learns the outcome of such an *abandoned* write, so it
 //! counts until this member has applied the log that may contain it.
 
 use std::sync::{Arc, Mutex};
@@ -11,7 +11,7 @@ use kvorum_replica::ReplicaStatus;
 
 use super::handle::ReplicaHandle;
 use crate::errors::Cause;
-use crate::memory::write_queue::Turn;
+use crate::memory::write_queue::{Turn, Turns};
 use crate::mutex::lock;
 use crate::space::gauge::Claim;
 
@@ -23,8 +23,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 pub(crate) struct Admission<'a> {
     pub handle: &'a ReplicaHandle,
     pub claim: Option<Claim<'a>>,
-    /// Its turn among the costly writes.
-    pub turn: Option<Box<Turn>>,
+    pub turns: Turns,
 }
 
 impl Admission<'_> {
@@ -32,7 +31,7 @@ impl Admission<'_> {
     #[inline]
     pub fn end(&mut self) {
         self.claim = None;
-        self.turn = None;
+        self.turns = Turns::default();
     }
 
     #[cold]
@@ -43,7 +42,7 @@ impl Admission<'_> {
         };
         let mut abandoned = lock(&self.handle.abandoned().0);
         abandoned.claimed_bytes += self.claim.take().map_or(0, Claim::keep);
-        abandoned.turns.extend(self.turn.take().map(|turn| *turn));
+        abandoned.turns.extend(self.turns.abandon());
         if !std::mem::replace(&mut abandoned.has_task, true) {
             runtime.spawn(release_abandoned(self.handle.clone()));
         }
@@ -53,7 +52,7 @@ impl Admission<'_> {
 impl Drop for Admission<'_> {
     #[inline]
     fn drop(&mut self) {
-        if self.claim.is_some() || self.turn.is_some() {
+        if self.claim.is_some() || !self.turns.is_empty() {
             self.abandon();
         }
     }

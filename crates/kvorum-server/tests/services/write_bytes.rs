@@ -31,6 +31,26 @@ fn check_refused(answer: Result<Response<pb::PutResponse>, Status>) {
     assert_eq!(Outcome::of(&status), Some(Outcome::NotApplied));
 }
 
+/// Reports a replica that has applied its whole log, until `write` has ended.
+async fn with_applied_log<T>(server: &Server, write: impl Future<Output = T>) -> T {
+    let mut write = std::pin::pin!(write);
+    loop {
+        server.publish(|status| status.applied = status.last.index);
+        if let Ok(result) = tokio::time::timeout(Duration::from_millis(5), &mut write).await {
+            return result;
+        }
+    }
+}
+
+/// Puts a large value as soon as the abandoned writes have left the queue.
+async fn put_after_the_log(server: &Server, kv: &mut KvClient<tonic::transport::Channel>) {
+    let deadline = Instant::now() + Duration::from_secs(20);
+    while let Err(status) = with_applied_log(server, kv.put(large("again"))).await {
+        assert!(Instant::now() < deadline, "{status}");
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+}
+
 /// A server whose disk stalls, with so many large writes in its memory.
 async fn stalled(count: usize) -> (Server, KvClient<tonic::transport::Channel>, Vec<JoinHandle<()>>) {
     let server = Server::with(Setting {
@@ -74,13 +94,13 @@ async fn one_write_more_than_fits_is_refused_until_the_log_goes_on() {
 
     server.set(|b| b.writes = None);
     wait_for(&server, |used| used == 0).await;
-    kv.put(large("again")).await.unwrap();
+    put_after_the_log(&server, &mut kv).await;
     let found = kv.range(get("one too many")).await.unwrap().into_inner();
     assert_eq!(found.count, 0, "what was refused was not applied");
 }
 
 #[tokio::test]
-async fn writes_that_are_in_the_log_count_until_their_answer() {
+async fn writes_that_are_in_the_log_count_until_it_is_applied() {
     let (server, mut kv, _) = stalled(0).await;
     server.set(|b| b.writes = Some(Trouble::Forgotten));
     let mut callers = Vec::new();
@@ -95,7 +115,8 @@ async fn writes_that_are_in_the_log_count_until_their_answer() {
 
     callers.iter().for_each(JoinHandle::abort);
     wait_for(&server, |_| server.handle.pending().is_empty()).await;
-    kv.put(large("again")).await.unwrap();
+    check_refused(kv.put(large("their callers have left")).await);
+    put_after_the_log(&server, &mut kv).await;
 }
 
 #[tokio::test]
@@ -151,7 +172,7 @@ async fn a_small_write_overtakes_the_large_ones_of_another_connection() {
     let waiting = tokio::spawn(async move { other.put(large("other")).await });
     check_refused(callers.join_next().await.unwrap().unwrap());
     callers.abort_all();
-    waiting.await.unwrap().unwrap();
+    with_applied_log(&server, waiting).await.unwrap().unwrap();
 }
 
 #[tokio::test]

@@ -1,8 +1,9 @@
 //! Decides without IO which large write starts next, and which is refused.
 //!
-//! - The bytes that have started and are not answered are limited to a *window*.
+//! - The bytes that have started and can still be applied are limited to a *window*.
 //! - Connections share the window equally by bytes (self-clocked fair queueing). The writes of one connection start in order.
 //! - A connection's only write starts at once if it is *modest*. It takes none of the window, or many would starve the others.
+//!   Callers that leave theirs behind could connect again and again, so this ends while a window of those is left behind.
 //! - If the queue is full, the connection with the most bytes loses its newest waiting writes.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -65,6 +66,9 @@ pub(super) struct Schedule {
     /// Of the writes that have started beside the window.
     modest_bytes: usize,
     modest: BTreeSet<u64>,
+    /// Of the modest writes whose callers have left.
+    abandoned_bytes: usize,
+    abandoned: BTreeSet<u64>,
     backlogs: BTreeMap<usize, Backlog>,
     /// Connections by [`Backlog::due`].
     order: BTreeSet<(u64, usize)>,
@@ -92,7 +96,9 @@ impl Schedule {
     /// Adds a write; `None` if it is refused at once. `start` gets a message at its turn. Each ticket must [`Self::leave`].
     pub fn enter(&mut self, connection: usize, bytes: usize, start: oneshot::Sender<()>) -> Option<Ticket> {
         // The limit on connections bounds such writes.
-        let is_modest = bytes <= SMALL_MESSAGE_BYTES && !self.backlogs.contains_key(&connection);
+        let is_modest = bytes <= SMALL_MESSAGE_BYTES
+            && !self.backlogs.contains_key(&connection)
+            && self.abandoned_bytes < WINDOW_BYTES_MIN;
         if !is_modest && !self.make_room(connection, bytes) {
             return None;
         }
@@ -128,6 +134,13 @@ impl Schedule {
         if self.bytes == 0 {
             self.fastest = None;
             self.extra_bytes = 0;
+        }
+    }
+
+    /// Notes that the caller of a started write has left.
+    pub fn note_abandoned(&mut self, ticket: Ticket) {
+        if self.modest.contains(&ticket.number) && self.abandoned.insert(ticket.number) {
+            self.abandoned_bytes += ticket.bytes;
         }
     }
 
@@ -191,6 +204,9 @@ impl Schedule {
             self.started_bytes -= ticket.bytes;
         } else if self.modest.remove(&ticket.number) {
             self.modest_bytes -= ticket.bytes;
+            if self.abandoned.remove(&ticket.number) {
+                self.abandoned_bytes -= ticket.bytes;
+            }
         } else if backlog.waiting.remove(&ticket.number).is_none() {
             return;
         } else if backlog.waiting.is_empty() {

@@ -75,6 +75,28 @@ fn modest_writes_of_many_connections_starve_no_large_one() {
 }
 
 #[test]
+fn callers_that_leave_modest_writes_behind_are_limited_too() {
+    const MODEST: usize = 16 * 1024;
+    let mut schedule = Schedule::new(usize::MAX);
+    let mut left = Vec::new();
+    for connection in 0..1000 {
+        let mut write = enter(&mut schedule, connection, MODEST).unwrap();
+        if write.start.try_recv().is_ok() {
+            schedule.note_abandoned(write.ticket);
+            left.push(write.ticket);
+        } else {
+            schedule.leave(write.ticket);
+        }
+    }
+    assert_eq!(left.len() * MODEST, 2 * WINDOW_BYTES_MIN);
+
+    left.into_iter().for_each(|ticket| schedule.leave(ticket));
+    flood(&mut schedule, 50);
+    let mut modest = enter(&mut schedule, OTHER, MODEST).unwrap();
+    assert_eq!(modest.start.try_recv(), Ok(()));
+}
+
+#[test]
 fn a_full_queue_refuses_the_heaviest_connection() {
     let mut schedule = Schedule::new(20 * LARGE);
     let mut writes = flood(&mut schedule, 20);
