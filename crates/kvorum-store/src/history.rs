@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! d | name | !revision    a version of `name`; a value that begins with a zero byte says that the name was deleted
-//! r | revision | …        a change
+//! r | revision | …        a change; so does its value
 //! ```
 //!
 //! Revisions are big-endian `u64`, and `!` flips all bits, so the newest version of a name comes first. No name begins with another one.
@@ -53,4 +53,10 @@ pub(crate) fn revision_of(key: &[u8]) -> Option<u64> {
 /// Whether the value of a version says that its name was deleted.
 pub(crate) fn is_deletion(value: &[u8]) -> bool {
     value.first() == Some(&0)
+}
+
+/// Whether a write is there only because something was deleted: a version or change that says so, or a tombstone (`None`).
+#[inline]
+pub(crate) fn records_deletion(key: &[u8], value: Option<&[u8]>) -> bool {
+    value.is_none_or(|value| is_deletion(value) && matches!(key, [VERSION | CHANGE, ..]))
 }

@@ -147,8 +147,8 @@ settings:
 # history and key-bytes-max, if set above, are also applied to a running cluster. A shorter history discards
 # revisions, and needs true here.
 allowShorterHistory: false
-# From this size of the store on, such as 4Gi, the cluster refuses the prefix that filled it, and serves the others. Use at
-# most half of storage.size. "0" turns it off, and "" leaves the cluster's setting alone.
+# From this size of the store on, such as 3Gi, the cluster refuses the prefix that filled it, and serves the others. Use at
+# most a third of storage.size. "0" turns it off, and "" leaves the cluster's setting alone.
 softQuota: ""
 
 service:

@@ -66,7 +66,7 @@ pub struct StoreMetrics {
 pub struct StoreUpkeep {
     /// What the store reports.
     pub store: kvorum_mvcc::lsm::Upkeep,
-    /// The part of the store's size that does not count against the quota, because it is garbage or may be.
+    /// The part of the store's size that does not count against the quota, because it is garbage, may be, or records deletions.
     pub exempt_bytes: u64,
     /// The last compaction whose garbage is all exempt. It is `None` if the store does not look for garbage.
     pub surveyed_compaction: Option<kvorum_model::Revision>,

@@ -21,7 +21,7 @@ const REFUSAL_REPORTED: Duration = Duration::from_secs(15 * 60);
 pub struct Fill {
     /// The cluster's settings.
     pub quotas: Quotas,
-    /// The size without known garbage. Unlike the charge for the quota, it also grows during a survey.
+    /// The size without known garbage, and with a soft quota without the records of deletions. Unlike the charge for the quota, it also grows during a survey.
     pub used_bytes: u64,
     /// The part of that size which is in memtables.
     pub unflushed_bytes: u64,

@@ -2,6 +2,9 @@
 //!
 //! Only retained data may exhaust the quota, but the store finds the garbage of a compaction some time after it. So while there may be unknown
 //! garbage, the charge does not grow. Near the quota the store is asked to look at once, and its result is charged.
+//!
+//! A soft quota promises that one application does not stop the others, and the cure is to delete its keys. So with a soft quota, the records
+//! of deletions are free. Each belongs to a put that is still charged, so they are bounded.
 
 use kvorum_model::Revision;
 use kvorum_mvcc::StateMachine;
@@ -58,10 +61,9 @@ impl QuotaMeter {
         }
     }
 
-    /// The size of a store without the garbage that it has found, or suspects.
-    pub fn retained_bytes(store: Upkeep) -> u64 {
-        // Near the quota, the store soon sweeps the tables that leave much doubt.
-        (store.bytes_in_use / CHARGED_PART).max(store.bytes_in_use - store.doubtful_bytes)
+    /// The size that is compared with the quotas. `store` is the present [`StoreSpace::upkeep`] of the machine's store.
+    pub fn used_bytes<S: StoreSpace>(machine: &StateMachine<S>, store: Upkeep) -> u64 {
+        retained_bytes(chargeable(machine, store))
     }
 
     /// Changes the quota.
@@ -87,15 +89,17 @@ impl QuotaMeter {
         } else {
             revision
         };
-        self.charge(store, Compaction { revision, removed }, || {
-            machine.store().request_survey()
-        })
+        self.charge(
+            chargeable(machine, store),
+            Compaction { revision, removed },
+            || machine.store().request_survey(),
+        )
     }
 
     /// `request_survey` returns the number that [`Upkeep::surveyed`] will reach.
     fn charge(&mut self, store: Upkeep, compaction: Compaction, request_survey: impl FnOnce() -> u64) -> u64 {
         let least = store.bytes_in_use / CHARGED_PART;
-        let retained = QuotaMeter::retained_bytes(store);
+        let retained = retained_bytes(store);
         let is_near = self.quota_bytes > 0 && retained + self.scale.mib(NEAR_MIB) >= self.quota_bytes;
         let is_removing = compaction.removed < compaction.revision;
 
@@ -124,6 +128,24 @@ impl QuotaMeter {
         self.charged_bytes = self.charged_bytes.clamp(least, retained);
         self.charged_bytes
     }
+}
+
+/// The store without the records that are free.
+fn chargeable<S: StoreSpace>(machine: &StateMachine<S>, mut store: Upkeep) -> Upkeep {
+    if machine
+        .cluster()
+        .quotas
+        .is_some_and(|quotas| quotas.soft_quota_bytes > 0)
+    {
+        store.bytes_in_use = store.bytes_in_use.saturating_sub(store.deletion_bytes);
+    }
+    store
+}
+
+/// The size of a store without the garbage that it has found, or suspects.
+fn retained_bytes(store: Upkeep) -> u64 {
+    // Near the quota, the store soon sweeps the tables that leave much doubt.
+    (store.bytes_in_use / CHARGED_PART).max(store.bytes_in_use.saturating_sub(store.doubtful_bytes))
 }
 
 #[cfg(test)]

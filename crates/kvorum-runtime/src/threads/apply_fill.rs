@@ -58,7 +58,7 @@ impl FillMeter {
             self.warn_of_ignored_option();
         }
 
-        let used_bytes = QuotaMeter::retained_bytes(store);
+        let used_bytes = QuotaMeter::used_bytes(machine, store);
         let is_low = self.limits().is_low_at(used_bytes);
         self.settle(machine, store, is_low);
         let footprint = machine.store().footprint();

@@ -19,7 +19,7 @@ use lsm_tree::{InternalValue, SeqNo};
 
 use self::entries::{Entries, KeyId};
 pub(super) use self::range::MemRange;
-use crate::history::split_version;
+use crate::history::{records_deletion, split_version};
 use crate::key_map::KeyMap;
 
 /// Number of entries that are written or read with one acquisition of the lock, at most.
@@ -31,6 +31,7 @@ pub(super) struct Memtable {
     order: RwLock<KeyMap<KeyId>>,
     entries: RwLock<Entries>,
     bytes: AtomicU64,
+    deletion_bytes: AtomicU64,
     /// The oldest revision of a version that was written or deleted here. Its bits are flipped, so that 0 stands for none.
     oldest_flipped: AtomicU64,
 }
@@ -57,6 +58,11 @@ impl Memtable {
         self.bytes.load(Ordering::Relaxed)
     }
 
+    /// The part of its size that the records of deletions take.
+    pub(super) fn deletion_bytes(&self) -> u64 {
+        self.deletion_bytes.load(Ordering::Relaxed)
+    }
+
     /// Whether a read at this revision may need one of its [versions](crate::history).
     pub(super) fn matters_at(&self, revision: u64) -> bool {
         !self.oldest_flipped.load(Ordering::Relaxed) <= revision
@@ -77,6 +83,12 @@ impl Memtable {
             let mut entries = self.entries.write().unwrap_or_else(PoisonError::into_inner);
             let bytes = entries.write(portion, number);
             self.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+        }
+        for (key, value) in writes {
+            if records_deletion(key, value.as_deref()) {
+                let bytes = entries::key_bytes(key) + entries::version_bytes(value.as_ref());
+                self.deletion_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+            }
         }
     }
 

@@ -44,6 +44,8 @@ pub struct Upkeep {
     pub bytes_in_use: u64,
     /// The part of that size which is garbage too, if the garbage compresses worse than the data around it.
     pub doubtful_bytes: u64,
+    /// The part of that size which the records of deletions take until they are compacted.
+    pub deletion_bytes: u64,
     /// The size of the deleted and compacted data that the store has found, and not yet freed.
     pub garbage_bytes: u64,
     /// Whether the store has looked for garbage since the last deletion and compaction.
@@ -103,6 +105,8 @@ pub(super) struct GarbageBytes {
     expected: u64,
     /// It may take so much more.
     doubtful: u64,
+    /// The records of deletions are the garbage of a later compaction.
+    deletions: u64,
 }
 
 pub(super) fn garbage_bytes(tables: &Tables, values: &Values) -> GarbageBytes {
@@ -127,6 +131,7 @@ pub(super) fn garbage_bytes(tables: &Tables, values: &Values) -> GarbageBytes {
     GarbageBytes {
         expected: in_tables + in_values,
         doubtful,
+        deletions: tables.all().iter().map(|table| table.file.deletion_bytes()).sum(),
     }
 }
 
@@ -148,7 +153,9 @@ impl LsmStore {
         let shape = structure.shape();
         let control = lock(&self.shared.control);
         let garbage = structure.garbage_bytes();
+        let unflushed_deletions = shape.memtables.iter().map(|memtable| memtable.deletion_bytes());
         Upkeep {
+            deletion_bytes: garbage.deletions + unflushed_deletions.sum::<u64>(),
             bytes_in_use: shape.bytes() - garbage.expected,
             doubtful_bytes: garbage.doubtful,
             garbage_bytes: garbage.expected,

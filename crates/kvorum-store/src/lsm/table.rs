@@ -14,7 +14,7 @@ use self::garbage::Garbage;
 use super::fault::{Fault, guarded};
 use super::lock;
 use super::values::Pointer;
-use crate::history::revision_of;
+use crate::history::{records_deletion, revision_of};
 
 /// What an entry takes in a block beside its key and value, roughly.
 const ENTRY_OVERHEAD_BYTES: u64 = 8;
@@ -29,13 +29,22 @@ pub(super) struct Volume {
     pub raw_bytes: u64,
     /// The bytes in value files that the entries point to.
     pub value_bytes: u64,
+    /// The part of `raw_bytes` that records deletions. It is 0 for a table that a release before 0.8.0 has listed.
+    pub deletion_bytes: u64,
 }
 
 impl Volume {
     pub fn of(entry: &InternalValue) -> Volume {
+        let raw_bytes = (entry.key.user_key.len() + entry.value.len()) as u64 + ENTRY_OVERHEAD_BYTES;
+        let value = (!entry.is_tombstone()).then_some(&*entry.value);
         Volume {
             entries: 1,
-            raw_bytes: (entry.key.user_key.len() + entry.value.len()) as u64 + ENTRY_OVERHEAD_BYTES,
+            raw_bytes,
+            deletion_bytes: if records_deletion(&entry.key.user_key, value) {
+                raw_bytes
+            } else {
+                0
+            },
             value_bytes: Pointer::decode(&entry.value).map_or(0, Pointer::bytes_in_file),
         }
     }
@@ -46,6 +55,7 @@ impl AddAssign for Volume {
         self.entries += other.entries;
         self.raw_bytes += other.raw_bytes;
         self.value_bytes += other.value_bytes;
+        self.deletion_bytes += other.deletion_bytes;
     }
 }
 
@@ -69,6 +79,14 @@ impl Default for Summary {
 }
 
 impl Summary {
+    /// Whether a survey's count agrees with this one, which may lack the deletions.
+    pub fn agrees_with(&self, mut counted: Summary) -> bool {
+        if self.volume.deletion_bytes == 0 {
+            counted.volume.deletion_bytes = 0;
+        }
+        *self == counted
+    }
+
     pub fn add(&mut self, entry: &InternalValue) {
         self.volume += Volume::of(entry);
         if let Some(revision) = revision_of(&entry.key.user_key) {
@@ -143,6 +161,18 @@ impl TableFile {
     /// The bytes of the file that a part of its entries takes, if only the other entries compress.
     pub fn bytes_at_most(&self, part: Volume) -> u64 {
         self.bytes_of(part).max(part.raw_bytes.min(self.bytes))
+    }
+
+    /// The bytes of the file that the records of deletions take, unless they are known as garbage.
+    pub fn deletion_bytes(&self) -> u64 {
+        let all = self
+            .summary
+            .get()
+            .map_or(0, |summary| summary.volume.deletion_bytes);
+        self.bytes_of(Volume {
+            raw_bytes: all.saturating_sub(self.garbage().volume().deletion_bytes),
+            ..Volume::default()
+        })
     }
 
     /// The length that a copy without the dead entries may have.

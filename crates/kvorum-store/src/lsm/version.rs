@@ -139,6 +139,14 @@ fn encode_places(tables: &Tables) -> Vec<u8> {
         out.put_u64_le(summary.volume.raw_bytes);
         out.put_u64_le(summary.volume.value_bytes);
     }
+    // Earlier releases stop reading here.
+    for Placed { file, .. } in tables.all() {
+        out.put_u64_le(
+            file.summary
+                .get()
+                .map_or(0, |summary| summary.volume.deletion_bytes),
+        );
+    }
     out
 }
 
@@ -158,6 +166,7 @@ fn decode_places(mut bytes: &[u8]) -> Result<Vec<Listed>, TryGetError> {
                 entries: bytes.try_get_u64_le()?,
                 raw_bytes: bytes.try_get_u64_le()?,
                 value_bytes: bytes.try_get_u64_le()?,
+                deletion_bytes: 0,
             },
         };
         let summary = (summary.volume.entries > 0).then_some(summary);
@@ -167,6 +176,11 @@ fn decode_places(mut bytes: &[u8]) -> Result<Vec<Listed>, TryGetError> {
             place,
             summary,
         });
+    }
+    for (table, deletion_bytes) in tables.iter_mut().zip(bytes.as_chunks().0) {
+        if let Some(summary) = &mut table.summary {
+            summary.volume.deletion_bytes = u64::from_le_bytes(*deletion_bytes);
+        }
     }
     Ok(tables)
 }

@@ -17,8 +17,14 @@ fn limits(report: &MemberReport) -> Limits {
     }
 }
 
+/// The size that the member compares with its limits. With a soft quota, it lacks the records of deletions.
+fn used_bytes(report: &MemberReport, status: &StatusResponse) -> u64 {
+    let soft = report.quotas.filter(|quotas| quotas.soft_quota_bytes > 0);
+    soft.map_or(status.db_bytes_in_use, |quotas| quotas.used_bytes)
+}
+
 pub(super) fn quota(report: &MemberReport, status: &StatusResponse) -> Option<Finding> {
-    let used = status.db_bytes_in_use;
+    let used = used_bytes(report, status);
     let limits = limits(report);
     let lowest = limits.lowest()?;
     let left_ms = soon(report, lowest.saturating_sub(used));
@@ -136,7 +142,7 @@ pub(super) fn once_for_all_members(findings: Vec<Finding>) -> Vec<Finding> {
 
 /// The commands after which a full cluster takes writes again, except for those of the prefix that filled it.
 fn way_back(report: &MemberReport, status: &StatusResponse) -> String {
-    let used = status.db_bytes_in_use;
+    let used = used_bytes(report, status);
     let limits = limits(report);
     // A soft quota just above the present size soon stops the main prefix, and leaves all steps to the others.
     let soft_mib = (used >> 20) + 1;

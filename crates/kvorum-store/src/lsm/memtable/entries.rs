@@ -54,6 +54,16 @@ struct Version {
     value: Option<Range<u32>>,
 }
 
+/// What the key of a write adds to the size of a memtable.
+pub(super) fn key_bytes(key: &[u8]) -> usize {
+    key.len() + key.len().saturating_sub(SHARED_BYTES) + size_of::<Key>() + TABLE_BYTES
+}
+
+/// What the rest of a write adds to it.
+pub(super) fn version_bytes(value: Option<&Bytes>) -> usize {
+    value.map_or(0, Bytes::len) + size_of::<Version>()
+}
+
 impl Default for Entries {
     fn default() -> Entries {
         Entries {
@@ -126,7 +136,7 @@ impl Entries {
         self.table.prepare(hashes);
         for (at, ((key, _), hash)) in (first..).zip(writes.iter().zip(hashes)) {
             self.versions[at].older = self.set_newest(key, *hash, narrow(at));
-            bytes += key.len() + key.len().saturating_sub(SHARED_BYTES) + size_of::<Key>() + TABLE_BYTES;
+            bytes += key_bytes(key);
         }
         bytes
     }
@@ -141,7 +151,7 @@ impl Entries {
         self.buffers.push((number, Bytes::new()));
         let mut bytes = size_of::<(SeqNo, Bytes)>();
         for (_, value) in writes {
-            bytes += value.as_ref().map_or(0, Bytes::len) + size_of::<Version>();
+            bytes += version_bytes(value.as_ref());
             let (buffer, value) = match value {
                 None => (small_at, None),
                 Some(value) if value.len() < LARGE_VALUE_BYTES => {

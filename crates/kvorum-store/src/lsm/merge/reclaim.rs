@@ -174,9 +174,10 @@ impl Merger {
         }
         for (table, finding) in tables.iter().zip(&survey.findings) {
             let known = table.file.summary.get_or_init(|| finding.summary);
-            assert_eq!(
-                *known, finding.summary,
-                "a table holds what its version file says"
+            assert!(
+                known.agrees_with(finding.summary),
+                "a table holds what its version file says: {known:?}, but {:?}",
+                finding.summary
             );
         }
         Ok(survey)

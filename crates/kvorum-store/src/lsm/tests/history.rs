@@ -394,3 +394,40 @@ fn a_large_value_that_a_segment_shares_is_collected_once() {
     keys.store.shared.collect(goal, &mut Duration::default()).unwrap();
     keys.check();
 }
+
+#[test]
+fn deletions_are_measured_in_memory_in_tables_and_after_a_start_until_they_are_compacted() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut keys = Keyspace::new(LsmStore::create(dir.path(), Options::default()).unwrap(), 1);
+    (1..=2000).for_each(|name| keys.put(name, 40));
+    keys.store.flush().unwrap();
+    let filled = keys.store.upkeep();
+    assert_eq!(filled.deletion_bytes, 0);
+
+    let deletions =
+        (1..=2000).flat_map(|name| [version(name, 2001), [change(2001), after(name)].concat().into()]);
+    let writes = deletions
+        .map(|key| (key, Some(Bytes::from_static(&[0]))))
+        .collect();
+    keys.store.write(Batch { writes, mark: 2001 }).unwrap();
+    keys.horizon.revision = 2001;
+    let check = |store: &LsmStore| {
+        let now = store.upkeep();
+        let growth = now.bytes_in_use - filled.bytes_in_use;
+        assert!(
+            (growth * 9 / 10..=growth).contains(&now.deletion_bytes),
+            "{filled:?} {now:?}"
+        );
+    };
+    check(&keys.store);
+    keys.store.flush().unwrap();
+    check(&keys.store);
+    drop(keys.store);
+    keys.store = LsmStore::open(dir.path(), Options::default()).unwrap();
+    check(&keys.store);
+
+    keys.put(0, 1);
+    keys.compact(2002);
+    keys.survey();
+    assert_eq!(keys.store.upkeep().deletion_bytes, 0);
+}

@@ -125,6 +125,68 @@ async fn large_neighbour_of_a_rewriter_is_served_by_all_members_and_after_a_rest
     .await;
 }
 
+/// The records of a deletion take about as much space as the small keys themselves.
+#[tokio::test]
+async fn neighbour_is_served_after_the_culprit_is_deleted_or_its_lease_ends() {
+    for has_lease in [false, true] {
+        let cluster = start(1, &["--quota-bytes=2560KiB", "--quota-alarm-stays"]).await;
+        let client = cluster.members[0].client();
+        let lease = if has_lease {
+            client.lease_grant(3600, 0).await.unwrap().id
+        } else {
+            0
+        };
+        let mut number = 0;
+        let refusal = loop {
+            let put = |_| {
+                number += 1;
+                put_op(PutRequest {
+                    key: format!("sessions/{number:048}").into(),
+                    lease,
+                    ..PutRequest::default()
+                })
+            };
+            let txn = TxnRequest {
+                success: (0..128).map(put).collect(),
+                ..TxnRequest::default()
+            };
+            if let Err(error) = client.txn(txn).await {
+                break error;
+            }
+            assert!(number < 1_000_000, "nothing stops the sessions");
+        };
+        assert!(refusal.to_string().contains("sessions/ holds"), "{refusal}");
+
+        let cure = match has_lease {
+            true => format!("lease revoke {lease:x}"),
+            false => "del sessions/ --prefix --yes".to_owned(),
+        };
+        kvorum(&cluster.members[0], &cure).await;
+        let status = eventually("the deletion is measured", PATIENCE, async || {
+            let status = client.status().await.ok()?;
+            (status.db_bytes_in_use > 2560 << 10).then_some(status)
+        })
+        .await;
+        client.put("quiet/new", incompressible(2000)).await.unwrap();
+        assert_eq!(client.alarms().await.unwrap().alarms, []);
+        assert!(
+            kvorum(&cluster.members[0], "status")
+                .await
+                .contains("soft quota: 2MiB")
+        );
+        assert_eq!(
+            finding(&cluster.members[0], "quota", "soft quota").await["severity"],
+            "warning"
+        );
+
+        client.compact(status.revision, true).await.unwrap();
+        eventually("the prefix is served again", PATIENCE, async || {
+            client.put("sessions/new", "v").await.ok()
+        })
+        .await;
+    }
+}
+
 /// Each compaction starts a survey, during which the charge for the quota stands still.
 #[tokio::test]
 async fn creator_is_stopped_although_the_surveys_never_pause() {
