@@ -99,7 +99,8 @@ impl RequestError {
     }
 }
 
-/// Each text about space begins with etcd's, which is what kvorum's clients search for.
+/// Each text about space begins with etcd's, and goes on for people, who read it in `kubectl`. etcd's Go client recognizes only
+/// exact texts, so for it these are a plain `ResourceExhausted`, and not `ErrNoSpace`. kvorum's client looks at the beginning.
 impl fmt::Display for Cause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {

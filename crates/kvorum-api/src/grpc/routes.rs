@@ -576,7 +576,7 @@ impl hyper::service::Service<Request<Incoming>> for Routes {
 /// The service and the method of a gRPC request, if this listener has the service.
 type Found<'a> = Option<(&'a Table, &'static MethodInfo)>;
 
-/// The message begins with etcd's, by which clients know that they may retry.
+/// The message begins with etcd's, by which kvorum's client knows that it may retry. Go's client needs the exact text, and sees only the code.
 #[cold]
 fn too_many_streams(open: usize) -> Response<Body> {
     let status = Status::resource_exhausted(format!(

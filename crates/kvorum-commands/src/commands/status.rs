@@ -1,5 +1,6 @@
 //! `status`: shows the state of the members. Each member reports its own state.
 
+mod quota;
 pub(crate) mod sites;
 mod spare;
 
@@ -209,12 +210,16 @@ async fn earliest_expiry(answers: &[Answer], clients: &[Client], identity: &Iden
     expiry::earliest(&identity.tls, &members)
 }
 
-/// Prints one view of the backup, from the answers whose position `is_included`. Each site has its own backup.
-fn print_backup(
+/// Prints the soft quota and one view of the backup, from the answers whose position `is_included`. Each site has its own.
+fn print_quota_and_backup(
     out: &mut Output,
+    quotas: &[(usize, v1::QuotaStatus)],
     backups: &[(usize, v1::BackupStatus)],
     is_included: impl Fn(usize) -> bool,
 ) -> Result<(), Failure> {
+    for (_, quotas) in quotas.iter().filter(|(position, _)| is_included(*position)) {
+        out.line(quota::describe(quotas).as_bytes())?;
+    }
     let included = backups.iter().filter(|(position, _)| is_included(*position));
     // A failure on any member comes before the freshest view.
     let shown =
@@ -273,7 +278,7 @@ pub(crate) async fn execute(args: StatusArgs) -> Result<(), Failure> {
         false => None,
         true => standby(&answers, &clients).await,
     };
-    let backups = backups(&answers, &clients).await;
+    let (backups, quotas) = tokio::join!(backups(&answers, &clients), quota::ask(&answers, &clients));
     let expiry = earliest_expiry(&answers, &clients, &identity).await;
     confirm_lag(&mut answers, clients, &commits).await;
     let mut out = Output::start();
@@ -287,6 +292,9 @@ pub(crate) async fn execute(args: StatusArgs) -> Result<(), Failure> {
         }
         for (position, backup) in &backups {
             lines[*position]["backup"] = crate::commands::backup::to_json(backup);
+        }
+        for (position, quotas) in &quotas {
+            lines[*position]["soft_quota"] = quota::to_json(quotas);
         }
         if let Some(expiry) = &expiry {
             lines[0]["first_certificate"] = json!({"name": expiry.place, "expires_ms": expiry.at_ms});
@@ -305,12 +313,12 @@ pub(crate) async fn execute(args: StatusArgs) -> Result<(), Failure> {
                 out.line(format!("\n{}:", site.endpoints.join(",")).as_bytes())?;
             }
             out.line(advice::text(&state).as_bytes())?;
-            print_backup(&mut out, &backups, |position| {
+            print_quota_and_backup(&mut out, &quotas, &backups, |position| {
                 site.endpoints.contains(&answers[position].endpoint)
             })?;
         }
         if sites.is_empty() {
-            print_backup(&mut out, &backups, |_| true)?;
+            print_quota_and_backup(&mut out, &quotas, &backups, |_| true)?;
         }
         if let Some(expiry) = &expiry {
             out.line(expiry.describe().as_bytes())?;
