@@ -4,6 +4,7 @@
 //! names `--endpoints` itself, with a placeholder.
 
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use kvorum_model::shell;
 
@@ -16,6 +17,7 @@ const OTHER_MEMBER: &str = "OTHER_MEMBER";
 static DEFINITION: OnceLock<fn() -> clap::Command> = OnceLock::new();
 static CONNECTION: OnceLock<Vec<String>> = OnceLock::new();
 static ENDPOINT_COUNT: OnceLock<usize> = OnceLock::new();
+static NEEDS_LOGIN: AtomicBool = AtomicBool::new(false);
 
 /// Records the program's definition, which says what commands connect to a cluster. It is built only if there is advice.
 pub fn set_definition(definition: fn() -> clap::Command) {
@@ -26,6 +28,20 @@ pub fn set_definition(definition: fn() -> clap::Command) {
 pub(crate) fn set_connection(endpoint_count: usize, words: impl FnOnce() -> Vec<String>) {
     ENDPOINT_COUNT.get_or_init(|| endpoint_count);
     CONNECTION.get_or_init(words);
+}
+
+/// Records that the caller has no role, and no `--user`. Commands that may need a role then log in as root.
+pub fn set_needs_login() {
+    NEEDS_LOGIN.store(true, Ordering::Relaxed);
+}
+
+fn completed(line: &str, connection: &[String]) -> String {
+    let login = if NEEDS_LOGIN.load(Ordering::Relaxed) {
+        " --user root"
+    } else {
+        ""
+    };
+    format!("{line} {}{login}", connection.join(" "))
 }
 
 /// A command line for the caller's cluster.
@@ -49,7 +65,7 @@ pub fn command(line: &str) -> String {
         return settings.suggest(line, command, words);
     }
     match !words.is_empty() && lacks_connection(line, &program) {
-        true => format!("{line} {}", words.join(" ")),
+        true => completed(line, words),
         false => line.to_owned(),
     }
 }
@@ -63,7 +79,7 @@ pub fn command_at(line: &str, endpoints: &[String]) -> String {
                 words.drain(at..at + 2);
             }
             words.extend(["--endpoints".to_owned(), shell::word(&endpoint_list(endpoints))]);
-            format!("{line} {}", words.join(" "))
+            completed(line, &words)
         }
         _ => line.to_owned(),
     }

@@ -38,6 +38,11 @@ pub fn set_unused(places: String) {
     UNUSED.get_or_init(|| places);
 }
 
+/// Whether this machine has settings, and the caller has named no cluster.
+pub fn are_unused() -> bool {
+    UNUSED.get().is_some()
+}
+
 /// The end of an error that the unused settings may explain. It is empty for other errors.
 pub(crate) fn remark(error: &str) -> String {
     let is_unreached = error.contains(NOT_CONNECTED) || error.contains(SPEAKS_TLS);

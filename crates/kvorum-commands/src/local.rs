@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use kvorum_cli::failure::Failure;
+use kvorum_cli::member_settings;
 use kvorum_client::TlsOptions;
 use kvorum_options::{Address, MemberOptions};
 
@@ -35,6 +36,18 @@ pub struct LocalMember {
 }
 
 impl LocalMember {
+    /// The member that a caller with these certificates means, who has named no cluster and would not reach one at the default address.
+    ///
+    /// # Errors
+    /// Its settings cannot be read.
+    pub async fn meant_by(tls: &TlsOptions) -> Result<Option<LocalMember>, Failure> {
+        let has_tls_options = tls.ca_file.is_some() || tls.cert_file.is_some() || tls.insecure_skip_verify;
+        if !member_settings::are_unused() || choice::default_address_answers(has_tls_options).await {
+            return Ok(None);
+        }
+        LocalMember::load(None).map(Some)
+    }
+
     /// Reads the member's settings, and names their source on standard error. From then on, this process reaches S3 as the
     /// member does. `config` is the value of `--config`.
     ///

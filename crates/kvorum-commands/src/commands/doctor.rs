@@ -63,6 +63,12 @@ async fn execute(args: DoctorArgs) -> Result<(), Failure> {
         ));
     }
 
+    let has_no_role =
+        is_auth_enabled && args.client.user.is_none() && member_settings::supplies_certificate();
+    if has_no_role {
+        advice::set_needs_login();
+    }
+
     let viewer = (!viewers.is_empty()).then(|| viewers.join(" and "));
     findings.extend(crate::expiry::finding(&(&args.client.tls).into(), &members));
     let all = findings.len();
@@ -75,13 +81,10 @@ async fn execute(args: DoctorArgs) -> Result<(), Failure> {
         &findings,
         all - findings.len(),
     )?;
-    if is_auth_enabled
-        && !findings.is_empty()
-        && args.client.user.is_none()
-        && member_settings::supplies_certificate()
-    {
+    if has_no_role && !findings.is_empty() {
         eprintln!(
-            "note: the member's certificate grants no role, so add --user root to commands that change the cluster"
+            "note: the member's certificate grants no role, so commands that read keys or change the cluster need --user root; \
+             without root's password, run `kvorum doctor` on a workstation that has root's certificate"
         );
     }
     match findings.is_empty() {

@@ -78,7 +78,7 @@ pub fn run(args: HistoryArgs) -> Result<(), Failure> {
 
 pub(crate) async fn execute(args: HistoryArgs) -> Result<(), Failure> {
     if let Some(location) = &args.from {
-        return backed::print(&args, location);
+        return backed::print(&args, location).await;
     }
 
     let client = args.client.client(TIMEOUT)?;
@@ -167,20 +167,25 @@ async fn offer_undo(client: &Client, args: &HistoryArgs, key: &[u8], revision: i
     let moment = Some(moment_request::Moment::Revision(revision - 1));
     let inspect = client.inspect().serializable(args.serializable);
     if !args.client.json() && inspect.moment(MomentRequest { moment }).await.is_ok() {
-        print_undo(args, key, revision);
+        print_undo(undo_command(args, key, revision), &args.client);
     }
 }
 
-fn print_undo(args: &HistoryArgs, key: &[u8], revision: i64) {
+fn undo_command(args: &HistoryArgs, key: &[u8], revision: i64) -> CommandLine {
     let key_file = args.from.as_ref().and(args.backup_key.backup_key_file.as_ref());
-    let command = CommandLine::new("undo", &[key])
+    CommandLine::new("undo", &[key])
         .flag("--exact", !args.prefix)
         .option("--since", Some(revision - 1))
         .option("--until", Some(revision))
         .option("--from", args.from.as_ref())
         .option("--backup-key-file", key_file.map(|path| path.display()))
-        .for_client(&args.client);
-    eprintln!("to undo the last of these changes, run:\n  {command}");
+}
+
+fn print_undo(undo: CommandLine, client: &ClientArgs) {
+    eprintln!(
+        "to undo the last of these changes, run:\n  {}",
+        undo.for_client(client)
+    );
 }
 
 /// The folder that the user may have meant by a key, if it has keys or had some within the history.

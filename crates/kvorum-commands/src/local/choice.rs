@@ -142,7 +142,7 @@ pub fn complete_arguments(
         words
     } else if config.is_some() {
         connection_words(&line, &LocalMember::of(&installation)?, config)
-    } else if default_address_answers(&line) {
+    } else if reaches_default_address(&line)? {
         return Ok(None);
     } else {
         // Scripts know this exit code for a default address that does not answer.
@@ -153,26 +153,37 @@ pub fn complete_arguments(
     Ok(Some(with_words(args, &words)))
 }
 
+fn reaches_default_address(line: &Line<'_>) -> Result<bool, Failure> {
+    let has_tls_options = ["cacert", "cert", INSECURE]
+        .iter()
+        .any(|flag| line.source(flag).is_some());
+    let mut answers = false;
+    block_on(async {
+        answers = default_address_answers(has_tls_options).await;
+        Ok(())
+    })?;
+    Ok(answers)
+}
+
 /// A server that requires TLS does not answer a command without TLS options. It is usually the member, on all interfaces.
-fn default_address_answers(line: &Line<'_>) -> bool {
+pub(super) async fn default_address_answers(has_tls_options: bool) -> bool {
     let address = DEFAULT_ENDPOINT.parse().expect("it is an IP address with a port");
     if TcpStream::connect_timeout(&address, PROBE_TIMEOUT)
         .is_err_and(|error| error.kind() != std::io::ErrorKind::TimedOut)
     {
         return false;
     }
-    if ["cacert", "cert", INSECURE]
-        .iter()
-        .any(|flag| line.source(flag).is_some())
-    {
+    if has_tls_options {
         return true;
     }
-    let asked = block_on(async {
+    let asked = async {
         let client = Identity::default().client(vec![DEFAULT_ENDPOINT.to_owned()], PROBE_TIMEOUT)?;
         client.status().await?;
-        Ok(())
-    });
-    !asked.is_err_and(|failure| failure.to_string().contains(SPEAKS_TLS))
+        Ok::<_, Failure>(())
+    };
+    !asked
+        .await
+        .is_err_and(|failure| failure.to_string().contains(SPEAKS_TLS))
 }
 
 /// The member's address, and those of its TLS options for which the caller has given none.

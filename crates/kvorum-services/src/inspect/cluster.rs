@@ -82,6 +82,7 @@ pub(super) async fn checkup(
         own_id: status.id,
         now_ms: now_ms(),
         is_auth_enabled: api.handle.state().auth().is_enabled(),
+        are_keys_hidden: !observer.is_admin,
         is_following: api.handle.state().is_following(),
         site: api.handle.site_status(),
         election_timeout_ms: status.cluster.election_timeout_ms,

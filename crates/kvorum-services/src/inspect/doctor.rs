@@ -35,6 +35,8 @@ pub(super) struct Cluster<'a> {
     pub own_id: u64,
     pub now_ms: u64,
     pub is_auth_enabled: bool,
+    /// Whether the reports lack what the caller may not learn about keys.
+    pub are_keys_hidden: bool,
     pub is_following: bool,
     pub site: SiteStatus,
     pub election_timeout_ms: u64,
@@ -156,7 +158,7 @@ impl Cluster<'_> {
         findings
             .iter_mut()
             .flatten()
-            .for_each(|found| space::explain(found, report, status));
+            .for_each(|found| space::explain(found, report, status, self.are_keys_hidden));
         findings
     }
 

@@ -94,6 +94,65 @@ async fn commands_and_their_advice_use_the_settings_or_the_context() {
     succeed_in(dir, "backup list copies --backup-key-file key").await;
 }
 
+/// Runs a command without connection options on the member's machine. Returns its output, and the command that it suggests after `label`.
+async fn suggested(dir: &Path, line: &str, label: &str) -> Option<(String, String)> {
+    let mut command = command(line.split(' '));
+    command
+        .current_dir(dir)
+        .env("XDG_CONFIG_HOME", dir.join("none"))
+        .env("KVORUM_CONFIG", "a.toml");
+    let ran = Ran::of(command).await;
+    let output = ran.stdout + &ran.stderr;
+    let (_, rest) = output.split_once(label)?;
+    let advice = rest.split_once("  kvorum ")?.1.lines().next()?.to_owned();
+    Some((output, advice))
+}
+
+#[tokio::test]
+async fn advice_on_a_members_machine_reaches_that_member_with_a_role() {
+    let home = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let dir = home.path();
+    let _member = start(dir).await;
+    succeed_in(dir, "put secret/a 1 --context prod").await;
+    succeed_in(dir, "put secret/a 2 --context prod").await;
+
+    let history = "history secret/a --since 2 --from copies --backup-key-file key";
+    let (_, undo) = eventually("the backup has the change", PATIENCE, async || {
+        suggested(dir, history, "run:").await
+    })
+    .await;
+    succeed_in(dir, &format!("{undo} --yes")).await;
+    assert_eq!(succeed_in(dir, "get secret/a --context prod").await.trim(), "1");
+
+    for number in 0..9 {
+        succeed_in(
+            dir,
+            &format!("put secret/{number} {} --context prod", "x".repeat(100_000)),
+        )
+        .await;
+    }
+    for line in [
+        "settings set soft-quota 1MiB",
+        "user add root:r",
+        "role add root",
+        "user grant-role root root",
+        "auth enable",
+    ] {
+        succeed_in(dir, &format!("{line} --context prod")).await;
+    }
+    let (output, next) = eventually("doctor finds the quota", PATIENCE, async || {
+        suggested(dir, "doctor --config a.toml", "Only the role root may see").await
+    })
+    .await;
+    assert!(!output.contains("secret/"), "{output}");
+    let next = next.strip_suffix("--user root").expect(&output);
+    assert!(
+        succeed_in(dir, &format!("{next}--user root:r"))
+            .await
+            .contains("secret/")
+    );
+}
+
 #[tokio::test]
 async fn one_command_renews_all_certificates_of_its_authority() {
     let home = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();

@@ -1,10 +1,13 @@
 //! `history --from`: the changes come from a backup, and no cluster is needed.
 
+use std::path::PathBuf;
+
 use bytes::Bytes;
 use kvorum_backup::Archive;
 use kvorum_cli::failure::{Code, Failure};
 use kvorum_cli::scratch::Scratch;
 use kvorum_cli::{escape, progress};
+use kvorum_client::TlsOptions;
 use kvorum_client::proto::mvcc::event::EventType;
 use kvorum_client::proto::mvcc::{Event, KeyValue};
 use kvorum_client::proto::v1::Version;
@@ -12,12 +15,14 @@ use kvorum_lifecycle::restore::{Backup, ChangeLog, ChangeQuery};
 use kvorum_options::backup::BackupMoment;
 
 use super::lines::{Columns, Lines};
-use super::{HistoryArgs, print_undo};
+use super::{HistoryArgs, print_undo, undo_command};
 use crate::commands::backup::{self, failure};
 use crate::inspect::changes::PrefixPrinter;
-use crate::{Output, bytes, key};
+use crate::inspect::command_line::CommandLine;
+use crate::local::LocalMember;
+use crate::{ClientArgs, Output, bytes, key};
 
-pub(super) fn print(args: &HistoryArgs, location: &str) -> Result<(), Failure> {
+pub(super) async fn print(args: &HistoryArgs, location: &str) -> Result<(), Failure> {
     let argument = args.syntax.read(args.key.clone())?;
     let key = if args.prefix {
         bytes(argument)
@@ -34,9 +39,40 @@ pub(super) fn print(args: &HistoryArgs, location: &str) -> Result<(), Failure> {
         && !args.client.json()
         && Backup::within(&archive, BackupMoment::Revision(newest - 1)).is_ok()
     {
-        print_undo(args, &key, newest);
+        offer_undo(undo_command(args, &key, newest), &args.client).await;
     }
     Ok(())
+}
+
+/// This command has needed no cluster, but `undo` does. On a member's machine, it gets that member's address and certificates.
+async fn offer_undo(undo: CommandLine, client: &ClientArgs) {
+    let given = TlsOptions::from(&client.tls);
+    let (endpoint, offered) = match LocalMember::meant_by(&given).await {
+        Ok(None) => return print_undo(undo, client),
+        Ok(Some(member)) => (member.endpoint(), member.identity().tls),
+        Err(_) => ("MEMBER".to_owned(), TlsOptions::default()),
+    };
+    let lacks_ca = given.ca_file.is_none() && !given.insecure_skip_verify;
+    let lacks_certificate = given.cert_file.is_none();
+    let path = |path: &Option<PathBuf>, is_needed: bool| {
+        path.as_ref()
+            .filter(|_| is_needed)
+            .map(|path| path.display().to_string())
+    };
+    let undo = undo
+        .option("--cacert", path(&offered.ca_file, lacks_ca))
+        .option("--cert", path(&offered.cert_file, lacks_certificate))
+        .option("--key", path(&offered.key_file, lacks_certificate))
+        .flag(
+            "--insecure-skip-tls-verify",
+            offered.insecure_skip_verify && lacks_ca,
+        );
+    let mut client = client.clone();
+    client.endpoints = vec![endpoint];
+    print_undo(undo, &client);
+    if lacks_certificate && client.user.is_none() {
+        eprintln!("note: if authentication is enabled, add --user root");
+    }
 }
 
 /// Returns the revision of the newest change.

@@ -10,6 +10,8 @@ use kvorum_proto::kvorum::v1::{Finding, MemberReport, StatusResponse};
 use super::conditions::has;
 use super::{finding, name, soon, span};
 
+const HIDDEN_PREFIX: &str = "Only the role root may see which prefix fills the store: run doctor with --user root, or with root's certificate.";
+
 fn limits(report: &MemberReport) -> Limits {
     Limits {
         quota_bytes: report.quota_bytes,
@@ -92,7 +94,12 @@ pub(super) fn ignored_quota(report: &MemberReport) -> Option<Finding> {
 }
 
 /// Adds the prefixes that fill the store to a finding about space, with the cure that fits the first.
-pub(super) fn explain(found: &mut Finding, report: &MemberReport, status: &StatusResponse) {
+pub(super) fn explain(
+    found: &mut Finding,
+    report: &MemberReport,
+    status: &StatusResponse,
+    are_keys_hidden: bool,
+) {
     let is_alarm = found.problem == Condition::NoSpaceAlarm.row().problem;
     let is_quota = found.code == Condition::Quota.row().code;
     // Other programs may have filled the disk.
@@ -110,6 +117,8 @@ pub(super) fn explain(found: &mut Finding, report: &MemberReport, status: &Statu
             cure
         };
         found.command = next_command(first);
+    } else if are_keys_hidden && (is_quota || is_disk) {
+        found.cause = format!("{} {HIDDEN_PREFIX}", found.cause);
     }
 
     if is_alarm {
