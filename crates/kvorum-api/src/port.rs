@@ -12,8 +12,11 @@ pub mod http;
 mod origin;
 mod repeated;
 mod secure;
+mod send_queue;
 pub mod sockets;
 mod traffic;
+
+use std::time::Duration;
 
 use ::http::header::CONTENT_TYPE;
 use ::http::{HeaderValue, Response};
@@ -27,6 +30,9 @@ pub use self::http::{ClientAddress, HttpLimits, HttpServer, Phase, RefusedStream
 pub use self::secure::{REFUSAL, Secured};
 pub use self::sockets::Socket;
 pub use self::traffic::Traffic;
+
+/// A client has stalled if it takes none of its data for this time. That costs it nothing while there is enough memory.
+pub(crate) const STALL: Duration = Duration::from_secs(3);
 
 /// A response with a short plain text.
 pub fn plain(status: u16, text: impl Into<bytes::Bytes>) -> Response<Body> {

@@ -19,7 +19,7 @@ use tonic::metadata::GRPC_CONTENT_TYPE;
 
 use super::{Admitted, ClientMemory};
 use crate::memory::budget::{HeldIn, Reserved};
-use crate::port::Http1Connection;
+use crate::port::{Http1Connection, STALL};
 use crate::prometheus::Counter;
 
 /// The data that each response may have in the HTTP library without a reservation, in bytes.
@@ -31,8 +31,6 @@ const SMALL_BODY_BYTES: u64 = 2 * 1024;
 /// A response without a reservation of its own is never ended while its frames are at most this large. This protects
 /// the download of a snapshot, which needs little memory and cannot be resumed.
 const SMALL_FRAME_BYTES: usize = 128 * 1024;
-/// A response is stalled if the connection has written nothing of it for this time.
-const STALL: Duration = Duration::from_secs(3);
 /// Minimum time between two searches for stalled responses.
 const SWEEP_PAUSE: Duration = Duration::from_millis(100);
 

@@ -8,6 +8,7 @@
 //! - When connections or file descriptors run out, new connections replace idle ones (see [`crate::port::connections`]).
 //! - TLS handshakes run on one thread of their own (see [`crate::port::handshakes`]).
 //! - A client that sends an incomplete header, or stays silent after a ping, is disconnected after a timeout.
+//! - So is one that has vanished with output on its way, or that does not read while the kernel holds too much output.
 //! - Too many streams, resets or header bytes are answered with the errors that HTTP defines for them.
 //! - After an error of `accept`, the server waits and tries again.
 //!
@@ -40,6 +41,7 @@ use crate::port::traffic::Traffic;
 mod conversation;
 mod corked;
 mod gate;
+mod queue_limited;
 mod receipts;
 mod service;
 mod sniffed_stream;
@@ -59,6 +61,8 @@ pub struct HttpLimits {
     pub share: Share,
     /// Minimum idle time after which the server may close a connection to accept a new one.
     pub idle_min: Duration,
+    /// While the kernel holds more output for all connections together, those whose clients have stalled are closed.
+    pub queued_bytes_max: usize,
     /// Maximum number of requests in progress on one HTTP/2 connection.
     pub streams_max: u32,
     /// Maximum size of a request header in bytes.
@@ -106,6 +110,7 @@ impl Default for HttpLimits {
             connections_max: 16_384,
             share: Share::Clients,
             idle_min: Duration::from_secs(1),
+            queued_bytes_max: usize::MAX,
             streams_max: 4096,
             resets_max: 16_384,
             header_bytes_max: 16 * 1024,
@@ -340,6 +345,9 @@ impl HttpServer {
         self.traffic
             .connections_max
             .store(gate.connections_max() as u64, Ordering::Relaxed);
+        self.traffic
+            .queued_bytes_max
+            .store(limits.queued_bytes_max, Ordering::Relaxed);
         let draining = self.draining();
         let guard = runtime.enter();
         let listeners = listeners

@@ -23,17 +23,22 @@ use crate::port::bind_error::BindError;
 use crate::port::connections::Activity;
 use crate::port::handshakes::Handshakes;
 use crate::port::secure::{Handshake, Negotiated, SecureStream, Secured};
+use crate::port::send_queue::Ends;
 
 /// Idle time after which the system sends the first TCP keepalive probe (etcd's value).
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(30);
 /// Interval between two TCP keepalive probes.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// Number of unanswered TCP keepalive probes after which the connection is closed.
-const KEEPALIVE_PROBES: u32 = 3;
-/// The system accepts no further data for a connection while so many of its bytes are not sent yet. Otherwise it buffers
-/// megabytes, and asks for more only when a third of them are gone. A slow client would look stalled for that long.
+pub(crate) const KEEPALIVE_PROBES: u32 = 3;
+/// A client has vanished if its machine does not respond for this time.
+pub(crate) const SILENCE_MAX: Duration =
+    KEEPALIVE_IDLE.saturating_add(KEEPALIVE_INTERVAL.saturating_mul(KEEPALIVE_PROBES));
+/// While so many bytes of a connection are not sent yet, the system only fills its last segment, of up to 64 KiB. Otherwise it
+/// buffers megabytes for a stalled client, and a slow one looks stalled. Data in flight does not count, so a distant client
+/// loses no speed.
 #[cfg(target_os = "linux")]
-const UNSENT_BYTES_MAX: u32 = 256 << 10;
+const UNSENT_BYTES_MAX: u32 = 16 << 10;
 
 /// Resolves the host with a blocking call to the system's resolver. For `*`, returns two addresses to try in this
 /// order: `[::]`, which includes IPv4, and `0.0.0.0` for systems without IPv6.
@@ -299,6 +304,31 @@ impl Connection {
         }
     }
 
+    fn tcp(&self) -> Option<&TcpStream> {
+        match self {
+            Connection::Tcp(stream) => Some(stream),
+            Connection::Tls(secure) => Some(secure.stream.get_ref().0),
+            Connection::Unix(_) => None,
+        }
+    }
+
+    /// `None` for a Unix socket, or if the connection is closed already.
+    pub(crate) fn ends(&self) -> Option<Ends> {
+        let stream = self.tcp()?;
+        Some(Ends {
+            local: stream.local_addr().ok()?,
+            remote: stream.peer_addr().ok()?,
+        })
+    }
+
+    /// Makes the close of this connection a reset. After an ordinary close, the system keeps the unsent data for minutes.
+    pub(crate) fn discard_unsent(&self) {
+        if let Some(stream) = self.tcp() {
+            // A connection that refuses this has ended already.
+            let _ = sockopt::set_socket_linger(stream, Some(Duration::ZERO));
+        }
+    }
+
     /// The address and port of the client, or the path of the Unix socket that it uses.
     pub(crate) fn client(&self) -> String {
         let of_tcp = |stream: &TcpStream| {
@@ -401,10 +431,8 @@ mod tests {
         let mut server = tuned(accepted).unwrap().into_std().unwrap();
         let writes = std::iter::from_fn(|| server.write(&[0; 16 << 10]).ok());
         let buffered: usize = writes.take(1000).sum();
-        assert!(
-            (1..3 * UNSENT_BYTES_MAX as usize).contains(&buffered),
-            "{buffered}"
-        );
+        // The client's own buffer takes up to 128 KiB of that.
+        assert!((1..=(128 + 80) << 10).contains(&buffered), "{buffered}");
     }
 
     #[test]

@@ -2,9 +2,10 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use crate::port::hosts::HostCounts;
+use crate::port::repeated::Repeated;
 use crate::prometheus::{Counter, Exposition};
 
 /// Connection counts and byte counts of a server. Bytes are counted only for HTTP/2, the protocol of gRPC.
@@ -26,6 +27,13 @@ pub struct Traffic {
     pub(crate) handshakes_waiting: AtomicU64,
     /// Connections with an unfinished TLS handshake that the server closed to accept new ones.
     pub(crate) handshakes_closed: Counter,
+    /// The kernel's memory for output that clients have not taken, as each connection last saw it.
+    pub(crate) queued_bytes: AtomicUsize,
+    pub(crate) queued_bytes_max: AtomicUsize,
+    /// Connections that were closed because their clients' machines did not acknowledge output.
+    pub(crate) vanished: Counter,
+    stalled: Counter,
+    stall_warnings: Repeated,
 }
 
 /// Counts one connection in [`Traffic::plaintext`] until dropped.
@@ -58,6 +66,20 @@ impl Traffic {
     /// The host with the most connections, and their number.
     pub fn largest_host(&self) -> Option<(IpAddr, usize)> {
         self.hosts.largest()
+    }
+
+    pub(crate) fn is_memory_short(&self) -> bool {
+        self.queued_bytes.load(Ordering::Relaxed) > self.queued_bytes_max.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn note_stalled(&self) {
+        self.stalled.add_one();
+        if let Some(count) = self.stall_warnings.note() {
+            tracing::warn!(
+                count,
+                "closed connections whose clients did not read, because the kernel's memory for them is at its limit"
+            );
+        }
     }
 
     pub(crate) fn note_received(&self, bytes: usize) {
@@ -107,5 +129,21 @@ impl Traffic {
             "Unfinished TLS handshakes of clients closed to make room for new connections.",
         )
         .sample(&[], self.handshakes_closed.get());
+        page.gauge(
+            "kvorum_client_socket_memory_bytes",
+            "The kernel's memory for output that clients have not taken, in bytes.",
+        )
+        .sample(&[], self.queued_bytes.load(Ordering::Relaxed) as u64);
+        page.gauge(
+            "kvorum_client_socket_memory_limit_bytes",
+            "The kernel's memory for output beyond which stalled clients are disconnected, in bytes.",
+        )
+        .sample(&[], self.queued_bytes_max.load(Ordering::Relaxed) as u64);
+        let mut family = page.counter(
+            "kvorum_client_connections_dropped_total",
+            "Connections closed because their clients did not take their output.",
+        );
+        family.sample(&[("reason", "stalled")], self.stalled.get());
+        family.sample(&[("reason", "vanished")], self.vanished.get());
     }
 }

@@ -19,6 +19,7 @@ use tokio::sync::{oneshot, watch};
 use tonic::body::Body;
 
 use super::corked::Corked;
+use super::queue_limited::QueueLimited;
 use super::service::{Answering, AnyService};
 use super::sniffed_stream::SniffedStream;
 use super::{ClientAddress, HttpLimits, LEAVE_TIMEOUT, Phase};
@@ -65,6 +66,7 @@ pub(super) async fn serve_connection(
         activity.note_handshake_end();
         let client = ClientAddress(connection.client().into());
         let secured = connection.secured();
+        let connection = QueueLimited::new(connection, traffic.clone());
         let (sniffed, is_http2) = SniffedStream::first_bytes(connection, limits.header_timeout).await?;
         io::Result::Ok((sniffed, is_http2, secured, client))
     };
@@ -182,7 +184,7 @@ pub(super) async fn answer_probe(
     });
     let answer = async {
         let stream = stream.into_connection(LEAVE_TIMEOUT, None).await.ok()?;
-        let sniffed = SniffedStream::first_bytes(stream, LEAVE_TIMEOUT);
+        let sniffed = SniffedStream::first_bytes(QueueLimited::new(stream, traffic.clone()), LEAVE_TIMEOUT);
         match tokio::time::timeout(LEAVE_TIMEOUT, sniffed).await.ok()?.ok()? {
             (_, true) => traffic.refused.add_one(),
             (sniffed, false) => {

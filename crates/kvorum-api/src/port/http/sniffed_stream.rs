@@ -11,9 +11,9 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
+use super::queue_limited::QueueLimited;
 use crate::port::authority::AuthorityFilter;
 use crate::port::connections::Activity;
-use crate::port::sockets::Connection;
 use crate::port::traffic::Traffic;
 
 /// The connection preface of HTTP/2 (RFC 9113, 3.4).
@@ -28,7 +28,7 @@ pub(super) struct SniffedStream {
     taken: usize,
     /// Removes invalid `:authority` headers. Set for HTTP/2 only.
     pub(super) authority: Option<Box<AuthorityFilter>>,
-    stream: Connection,
+    stream: QueueLimited,
     /// Counts the transferred bytes. Set for HTTP/2 only.
     pub(super) traffic: Option<Arc<Traffic>>,
     /// Records when the first byte of each request header arrives, and each write. Set for HTTP/1 only.
@@ -43,7 +43,7 @@ impl SniffedStream {
     /// The first byte has no timeout, because connection pools open connections in advance. The rest of the HTTP/2
     /// preface must arrive within `at_most`.
     pub(super) async fn first_bytes(
-        stream: Connection,
+        stream: QueueLimited,
         at_most: Duration,
     ) -> io::Result<(SniffedStream, bool)> {
         let mut sniffed = SniffedStream {
@@ -89,7 +89,7 @@ impl SniffedStream {
 
 /// Reads from the client and counts the bytes.
 fn receive(
-    stream: &mut Connection,
+    stream: &mut QueueLimited,
     traffic: &Option<Arc<Traffic>>,
     context: &mut Context<'_>,
     buffer: &mut ReadBuf<'_>,
