@@ -6,6 +6,7 @@
 //! | response data in the HTTP library | a sixteenth of that | responses leave in small pieces |
 //! | long answers of JSON streams, each of which is one HTTP chunk | half of that | streams wait |
 //! | watch events in the hub, and those on their way out | a quarter of that, each | watchers lag |
+//! | output in the kernel's sockets | a quarter of that | stalled clients are disconnected |
 //! | requests in progress, beyond the first few of a connection | three quarters of that | the connections with the most are refused |
 //! | renewals, unlocks and revocations that the row above refuses, beyond the first few | 1/32 of that | the same |
 //! | request bodies that are arriving | `write-bytes-max` | a connection's only one displaces others; the rest are refused |
@@ -16,6 +17,7 @@
 //! is ended if its client does not read. So stalled clients delay others only briefly.
 
 pub mod budget;
+pub mod encodings;
 mod sending;
 mod uploads;
 pub mod write_budget;
@@ -31,6 +33,7 @@ pub(crate) use self::sending::Holders;
 pub use self::sending::{PIECE_BYTES, WholeFrames};
 use crate::limits::is_within_share;
 use crate::memory::budget::{Budget, Reserved};
+use crate::memory::encodings::Encodings;
 use crate::prometheus::{Counter, Exposition};
 
 /// Memory of a request in progress: its task, its state in the HTTP library, and one piece of its response.
@@ -56,6 +59,8 @@ struct Budgets {
     /// For the urgent calls that get nothing from `calls`.
     urgent: Budget,
     refused: Counter,
+    socket_bytes_max: usize,
+    encodings: Encodings,
 }
 
 impl ClientMemory {
@@ -70,6 +75,8 @@ impl ClientMemory {
             calls: Budget::new(bytes / 4 * 3),
             urgent: Budget::new(bytes / 32),
             refused: Counter::default(),
+            socket_bytes_max: bytes / 4,
+            encodings: Encodings::default(),
         }))
     }
 
@@ -86,6 +93,16 @@ impl ClientMemory {
     /// The budget for watch events that have left the hub.
     pub fn events(&self) -> &Budget {
         &self.0.events
+    }
+
+    /// The limit for the kernel's memory, which the port enforces: [`crate::port::HttpLimits::queued_bytes_max`].
+    pub fn socket_bytes_max(&self) -> usize {
+        self.0.socket_bytes_max
+    }
+
+    /// The JSON that streams share.
+    pub fn encodings(&self) -> &Encodings {
+        &self.0.encodings
     }
 
     /// The budget for requests in progress, streams included.
@@ -128,6 +145,7 @@ impl ClientMemory {
             calls,
             urgent,
             refused,
+            ..
         } = &*self.0;
         let budgets = [
             ("responses", responses),

@@ -145,6 +145,7 @@ impl Member {
         });
         let limits = HttpLimits {
             connections_max: options.limits.connections_max,
+            queued_bytes_max: api.reads.memory().socket_bytes_max(),
             streams_max: options.etcd.streams_max,
             ping_interval: options.etcd.ping_interval,
             ping_timeout: options.etcd.ping_timeout,

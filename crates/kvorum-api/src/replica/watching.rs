@@ -10,6 +10,7 @@
 //! - A stream whose client has closed its sending side ends when it has no watcher and all its answers have left.
 //! - A watcher ends when its user may no longer read its range, or its API token ends ([`permissions`]).
 
+mod charges;
 mod permissions;
 
 use std::collections::{BTreeSet, HashMap};
@@ -17,7 +18,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use kvorum_model::{Caller, Error, Event, Revision, TokenHash};
 use kvorum_mvcc::watch::{
     CatchUpBudget, Hub, HubOptions, LargeRevision, Previous, StreamId, WatchOutput, WatchRequest,
@@ -28,12 +28,12 @@ use kvorum_proto::status_of;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tonic::Status;
 
+use self::charges::{Charge, Charges};
 pub use self::permissions::{MayWatch, cancel_reason};
 use crate::activity::open_stream::OpenStream;
 use crate::activity::trace;
 use crate::limits::is_within_share;
-use crate::memory::PIECE_BYTES;
-use crate::memory::budget::{Budget, Held};
+use crate::memory::budget::Budget;
 use crate::metrics::Metrics;
 use crate::prometheus::Counter;
 
@@ -50,8 +50,6 @@ const TOO_MANY_WATCHERS: &str = "kvorum: too many watchers on one stream; open a
 const WATCHERS_PER_STREAM: usize = 4;
 /// The member accepts one watcher for this many bytes of the budget for events.
 const BUDGET_BYTES_PER_WATCHER: usize = 128;
-/// A value of this size counts once for all streams that get it together.
-const SHARED_VALUE_BYTES: usize = 1024;
 /// Interval at which the hub's thread checks whether an overdrawn budget has room again.
 const BUDGET_POLL: Duration = Duration::from_millis(10);
 
@@ -67,7 +65,7 @@ pub(crate) fn watchers_max(events: &Budget) -> usize {
 }
 
 /// Answers for one stream, their memory, and the large revisions among them.
-type Batch = (Vec<WatchOutput>, Vec<Held>, Vec<LargeRevision>);
+type Batch = (Vec<WatchOutput>, Vec<Arc<Charge>>, Vec<LargeRevision>);
 
 /// A message from a watch stream to the hub's thread.
 #[derive(Debug)]
@@ -272,7 +270,7 @@ impl WatchHandle {
     }
 
     /// Opens a stream whose events count in `budget`, which must be the same for all streams. The hub's own buffers get
-    /// a limit of the same size. The stream's response must carry [`Held::within`] this budget.
+    /// a limit of the same size. The stream's response must carry [`crate::memory::budget::Held::within`] this budget.
     pub fn open_within(&self, budget: &Budget) -> (StreamRequests, StreamAnswers) {
         self.0.budget.get_or_init(|| budget.clone());
         self.open_stream(true)
@@ -382,7 +380,7 @@ pub struct StreamAnswers {
     flow_control: Arc<FlowControl>,
     receiver: mpsc::Receiver<Batch>,
     /// The memory of the last answers, until the next poll.
-    held: Vec<Held>,
+    held: Vec<Arc<Charge>>,
     large: std::vec::IntoIter<LargeRevision>,
 }
 
@@ -471,8 +469,7 @@ pub struct WatchDriver<S: Store> {
     behind: BTreeSet<u64>,
     /// The half-closed streams without watchers that end in this round, unless answers still wait for them.
     ending: BTreeSet<StreamId>,
-    /// The memory of the large values that have left the hub in this round, by their addresses.
-    values: HashMap<usize, (Bytes, Held)>,
+    charges: Charges,
     is_overdrawn: bool,
     watchers: usize,
     notifications: BTreeSet<(Instant, u64)>,
@@ -500,7 +497,7 @@ pub fn watch_hub<S: Store>(
         owing: Vec::new(),
         behind: BTreeSet::new(),
         ending: BTreeSet::new(),
-        values: HashMap::new(),
+        charges: Charges::default(),
         is_overdrawn: false,
         watchers: 0,
         notifications: BTreeSet::new(),
@@ -567,7 +564,6 @@ impl<S: Store> WatchDriver<S> {
                 self.move_output(stream);
             }
             self.end_complete_streams();
-            self.values.clear();
             // A lagging watcher may wait for its stream to read.
             self.note_memory(self.hub.has_lagging());
             self.grant_permits();
@@ -805,7 +801,7 @@ impl<S: Store> WatchDriver<S> {
                 outlet.flow_control.wants_ready.store(false, Ordering::Release);
                 let outputs = self.hub.take(stream);
                 let budget = self.shared.budget.get().filter(|_| outlet.is_counted);
-                let held = budget.map(|budget| charge(budget, &outputs, &mut self.values));
+                let held = budget.map(|budget| self.charges.of(&outputs, budget));
                 place.send((outputs, held.unwrap_or_default(), self.hub.take_large(stream)));
                 outlet
                     .flow_control
@@ -906,40 +902,6 @@ impl<S: Store> WatchDriver<S> {
             .pending_events
             .store(self.hub.pending_events() as u64, Ordering::Relaxed);
     }
-}
-
-/// Counts the events of `outputs` in `budget`. `values` has the large values that other streams got in this round.
-fn charge(budget: &Budget, outputs: &[WatchOutput], values: &mut HashMap<usize, (Bytes, Held)>) -> Vec<Held> {
-    let (mut held, mut own_bytes) = (Vec::new(), 0);
-    for output in outputs {
-        let WatchOutput::Events { events, .. } = output else {
-            continue;
-        };
-        own_bytes += size_of_val(&events[..]);
-        for kv in events
-            .iter()
-            .flat_map(|event| [&event.kv].into_iter().chain(&event.prev_kv))
-        {
-            own_bytes += kv.key.len();
-            if kv.value.len() < SHARED_VALUE_BYTES {
-                own_bytes += kv.value.len();
-                continue;
-            }
-            // The map keeps the value, so that no other value gets its address.
-            let count = || (kv.value.clone(), budget.charge(kv.value.len()).into());
-            held.push(
-                values
-                    .entry(kv.value.as_ptr().addr())
-                    .or_insert_with(count)
-                    .1
-                    .clone(),
-            );
-        }
-    }
-    if own_bytes > PIECE_BYTES {
-        held.push(budget.charge(own_bytes).into());
-    }
-    held
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use bytes::{Buf, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use kvorum_api::memory::budget::{Budget, Held, Reserved};
@@ -103,6 +103,32 @@ impl Responses {
         Ok(Some((&self.received[1..]).get_u32() as usize))
     }
 
+    /// Receives all of the response whose size [`Self::next_bytes`] has returned, in protobuf.
+    pub(super) async fn next_whole(&mut self, bytes: usize) -> Result<Bytes, Status> {
+        self.received.advance(PREFIX_BYTES);
+        self.received.reserve(bytes.saturating_sub(self.received.len()));
+        self.left = Some(bytes);
+        while self.received.len() < bytes {
+            self.receive().await?;
+        }
+        self.left = None;
+        Ok(self.take(bytes))
+    }
+
+    /// Appends the JSON of a response from [`Self::next_whole`].
+    pub(super) fn write_whole(&mut self, mut message: Bytes, json: &mut Vec<u8>) -> Result<(), Status> {
+        let mut is_first = true;
+        while is_first || !message.is_empty() {
+            let fields = match complete_fields(&message) {
+                (0, _) => std::mem::take(&mut message),
+                (bytes, _) => message.split_to(bytes),
+            };
+            json.append(&mut self.convert(fields, is_first, message.is_empty())?.json);
+            is_first = false;
+        }
+        Ok(())
+    }
+
     /// Takes a frame from the service. Returns false after the last response.
     async fn receive(&mut self) -> Result<bool, Status> {
         match self.body.frame().await.transpose()?.map(Frame::into_data) {
@@ -130,7 +156,8 @@ impl Responses {
                 };
                 if complete == left || complete >= BATCH_BYTES {
                     self.left = (complete < left).then(|| left - complete);
-                    return self.convert(complete, is_first).map(Some);
+                    let fields = self.take(complete);
+                    return self.convert(fields, is_first, complete == left).map(Some);
                 }
                 if next_field > self.field_bytes_max {
                     return Err(Status::aborted(
@@ -153,14 +180,19 @@ impl Responses {
         }
     }
 
-    /// Converts the first `bytes` of the received data. Protobuf decodes some fields of a message like a whole message,
-    /// and the elements of a list follow each other.
-    fn convert(&mut self, bytes: usize, is_first: bool) -> Result<Text, Status> {
-        let fields = self.received.split_to(bytes).freeze();
+    /// Removes the first `bytes` of the received data.
+    fn take(&mut self, bytes: usize) -> Bytes {
+        let taken = self.received.split_to(bytes).freeze();
         if bytes > self.received.len() {
             // Frees the buffer, which may be large.
             self.received = BytesMut::from(&self.received[..]);
         }
+        taken
+    }
+
+    /// Converts the next fields of a message. Protobuf decodes some fields of a message like a whole message, and the elements
+    /// of a list follow each other.
+    fn convert(&mut self, fields: Bytes, is_first: bool, is_last: bool) -> Result<Text, Status> {
         let message = DynamicMessage::decode(self.descriptor.clone(), fields);
         let message = message.map_err(|error| Status::internal(error.to_string()))?;
         let object = json::write(&message, "", "");
@@ -180,7 +212,6 @@ impl Responses {
             let last = self.last_field.insert(fields.last().unwrap_or(first));
             json.extend_from_slice(&members[..members.len() - usize::from(last.is_list())]);
         }
-        let is_last = self.left.is_none();
         if is_last {
             json.extend(
                 self.last_field
@@ -198,7 +229,7 @@ impl Responses {
     }
 }
 
-/// The size of the complete fields at the start of `data`, and the size of the next field if it is known, or else 0.
+/// The size of the complete fields at the start of `data`, up to a batch, and the size of the next field if it is known, or else 0.
 fn complete_fields(data: &[u8]) -> (usize, usize) {
     let field_bytes = |field: &[u8]| {
         let mut rest = field;
@@ -213,7 +244,7 @@ fn complete_fields(data: &[u8]) -> (usize, usize) {
     let mut complete = 0;
     loop {
         match field_bytes(&data[complete..]) {
-            Some(bytes) if complete + bytes <= data.len() => complete += bytes,
+            Some(bytes) if complete < BATCH_BYTES && complete + bytes <= data.len() => complete += bytes,
             next => return (complete, next.unwrap_or(0)),
         }
     }
@@ -222,7 +253,6 @@ fn complete_fields(data: &[u8]) -> (usize, usize) {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use bytes::Bytes;
     use prost_reflect::DescriptorPool;
 
     use super::*;
@@ -249,11 +279,14 @@ mod tests {
             .flat_map(|text| framed(&json::read(&descriptor, text.as_bytes()).unwrap()));
         let wire: Vec<u8> = wire.collect();
         for frame_bytes in [3, 1000, 20_000, wire.len()] {
-            let frames = wire
-                .chunks(frame_bytes)
-                .map(|data| Ok::<_, Status>(Frame::data(Bytes::copy_from_slice(data))));
-            let body = Body::new(StreamBody::new(tokio_stream::iter(frames.collect::<Vec<_>>())));
-            let (mut responses, mut found) = (Responses::new(body, descriptor.clone()), Vec::<String>::new());
+            let open = || {
+                let frames = wire
+                    .chunks(frame_bytes)
+                    .map(|data| Ok::<_, Status>(Frame::data(Bytes::copy_from_slice(data))));
+                let body = Body::new(StreamBody::new(tokio_stream::iter(frames.collect::<Vec<_>>())));
+                Responses::new(body, descriptor.clone())
+            };
+            let (mut responses, mut found) = (open(), Vec::<String>::new());
             while let Some(text) = responses.next().await.unwrap() {
                 found.extend(text.is_first.then(String::new));
                 found
@@ -262,6 +295,14 @@ mod tests {
                     .push_str(str::from_utf8(&text.json).unwrap());
             }
             assert!(found == texts, "in frames of {frame_bytes}");
+
+            let mut responses = open();
+            for text in &texts {
+                let bytes = responses.next_bytes().await.unwrap().unwrap();
+                let (message, mut json) = (responses.next_whole(bytes).await.unwrap(), Vec::new());
+                responses.write_whole(message, &mut json).unwrap();
+                assert!(json == text.as_bytes(), "as a whole, in frames of {frame_bytes}");
+            }
         }
     }
 }

@@ -66,6 +66,8 @@ struct Method {
     descriptor: MethodDescriptor,
     /// Whether the method writes. When the gateway rejects a write, the response marks the write as not applied.
     is_write: bool,
+    /// Whether many streams get the same responses.
+    is_watch: bool,
 }
 
 /// The caller, and how its responses reach it.
@@ -107,6 +109,7 @@ impl Gateway {
                 .and_then(|service| service.methods().find(|found| found.name() == row.name))
                 .expect("every method of the table is in the proto files"),
             is_write: row.is_write,
+            is_watch: row.service == "etcdserverpb.Watch",
         };
         let methods = routes().map(|(path, row)| (path, method(row))).collect();
         Gateway(Arc::new(Inner {

@@ -1,14 +1,14 @@
 //! Streaming calls: requests come from a body or a websocket, responses are lines of JSON.
 //!
 //! Over HTTP/1.1 each line is one chunk, as in etcd, because some clients parse chunks instead of lines. Only a response
-//! that exceeds the whole budget for chunks leaves in pieces.
+//! that exceeds the whole budget for chunks leaves in pieces. Watch streams that have the same response share its line.
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use http::Response;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use kvorum_api::memory::PIECE_BYTES;
-use kvorum_api::memory::budget::{Budget, Reserved};
+use kvorum_api::memory::budget::{Budget, Held, Reserved};
+use kvorum_api::memory::{ClientMemory, PIECE_BYTES, encodings};
 use prost_reflect::{DynamicMessage, MessageDescriptor};
 use serde_json::json;
 use tokio::sync::{mpsc, oneshot};
@@ -23,6 +23,11 @@ use crate::answers::holding;
 
 /// Maximum number of buffered requests per stream.
 const REQUESTS_WAITING_MAX: usize = 4;
+/// A response up to this size can be shared, for which it is received as a whole. A larger one is converted while it arrives.
+const SHARED_BYTES_MAX: usize = 4 << 20;
+/// What stands around a response in its line.
+const LINE_START: &[u8] = b"{\"result\":";
+const LINE_END: &[u8] = b"}\n";
 
 /// The source of a stream's requests.
 pub(super) enum Source {
@@ -40,8 +45,13 @@ struct Lines {
     /// Receives an error if the client sends an invalid request. `None` once all requests have been read successfully.
     failed: Option<oneshot::Receiver<Status>>,
     is_within_line: bool,
-    /// The budget for long lines, if each line is to be one chunk.
-    chunks: Option<Budget>,
+    memory: ClientMemory,
+    /// Whether each line is to be one chunk.
+    is_in_chunks: bool,
+    /// Whether other streams are likely to have the same responses.
+    is_shared: bool,
+    /// What remains of a shared line that leaves in pieces.
+    shared_rest: Bytes,
 }
 
 /// A long line, which keeps its memory reserved until the connection has written it.
@@ -60,13 +70,24 @@ impl AsRef<[u8]> for Chunk {
 impl Lines {
     /// The next line, or the next piece of a line that leaves in pieces.
     async fn next(&mut self) -> Result<Option<Bytes>, Status> {
+        if !self.shared_rest.is_empty() {
+            return Ok(Some(self.shared_piece()));
+        }
         if !self.is_within_line {
             let Some(bytes) = self.next_response().await? else {
                 return Ok(None);
             };
+            if self.is_shared && bytes <= SHARED_BYTES_MAX {
+                let line = self.shared_line(bytes).await?;
+                if self.is_in_chunks {
+                    return Ok(Some(line));
+                }
+                self.shared_rest = line;
+                return Ok(Some(self.shared_piece()));
+            }
             // A short response is converted in one piece anyway.
-            let is_gathered = |budget: &Budget| (PIECE_BYTES..=budget.max()).contains(&bytes);
-            if let Some(budget) = self.chunks.clone().filter(is_gathered) {
+            if self.is_in_chunks && (PIECE_BYTES..=self.memory.chunks().max()).contains(&bytes) {
+                let budget = self.memory.chunks().clone();
                 let line = self.whole_line(&budget, bytes).await;
                 // After a failure nothing of the line has left, so the error can take its place.
                 self.is_within_line = false;
@@ -96,6 +117,35 @@ impl Lines {
         }
     }
 
+    async fn shared_line(&mut self, encoded_bytes: usize) -> Result<Bytes, Status> {
+        let (encodings, budget) = (self.memory.encodings(), self.memory.chunks());
+        // For the response and its line, until the line counts itself.
+        let _estimate = match encoded_bytes {
+            ..PIECE_BYTES => None,
+            _ => Some(reserve(budget, 3 * encoded_bytes).await?),
+        };
+        let response = self.responses.next_whole(encoded_bytes).await?;
+        let source = encodings::Source::Response(response[..].into());
+        if let Some(line) = encodings.get(&source, budget) {
+            return Ok(line);
+        }
+        let mut line = LINE_START.to_vec();
+        self.responses.write_whole(response.clone(), &mut line)?;
+        line.extend_from_slice(LINE_END);
+        Ok(encodings.insert(&source, line, budget))
+    }
+
+    /// A copy: a slice in the HTTP library would keep the whole line in memory, even after its stream was ended.
+    fn shared_piece(&mut self) -> Bytes {
+        let piece = Bytes::copy_from_slice(&self.shared_rest[..self.shared_rest.len().min(PIECE_BYTES)]);
+        self.shared_rest.advance(piece.len());
+        if self.shared_rest.is_empty() {
+            // An empty slice still has the line.
+            self.shared_rest = Bytes::new();
+        }
+        piece
+    }
+
     async fn whole_line(&mut self, budget: &Budget, encoded_bytes: usize) -> Result<Bytes, Status> {
         // One reservation in advance: streams that grew theirs step by step would wait for each other.
         let estimated_bytes = (2 * encoded_bytes).min(budget.max());
@@ -115,10 +165,10 @@ impl Lines {
         Ok(self.responses.next().await?.map(|mut text| {
             self.is_within_line = !text.is_last;
             if text.is_first {
-                text.json.splice(..0, *b"{\"result\":");
+                text.json.splice(..0, LINE_START.iter().copied());
             }
             if text.is_last {
-                text.json.extend_from_slice(b"}\n");
+                text.json.extend_from_slice(LINE_END);
             }
             text.json
         }))
@@ -159,12 +209,15 @@ impl Gateway {
             }
         };
         let held = responses.held.take();
-        let chunks = self.0.api.reads.memory().chunks();
+        let memory = self.0.api.reads.memory();
         let mut lines = Lines {
             responses,
             failed: Some(failed),
             is_within_line: false,
-            chunks: whole_frames.is_some().then(|| chunks.clone()),
+            memory: memory.clone(),
+            is_in_chunks: whole_frames.is_some(),
+            is_shared: method.is_watch,
+            shared_rest: Bytes::new(),
         };
         let first = lines.next().await?;
         let rest = futures_util::stream::try_unfold(first.is_some().then_some(lines), async |lines| {
@@ -180,6 +233,8 @@ impl Gateway {
         let mut response = in_pieces(first.unwrap_or_default(), rest);
         if let Some(whole_frames) = whole_frames {
             response.extensions_mut().insert(whole_frames);
+        } else if method.is_watch {
+            response = holding(response, Some(Held::within(memory.chunks())));
         }
         Ok(holding(response, held))
     }

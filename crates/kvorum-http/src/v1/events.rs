@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_model::{Event, EventKind, KeyValue, Revision};
+use kvorum_model::{KeyValue, Revision};
 use tokio::sync::mpsc;
 use tonic::Status;
 
@@ -28,7 +28,7 @@ pub(super) type Pieces = mpsc::Receiver<Result<Bytes, Status>>;
 
 pub(super) struct Events {
     pieces: mpsc::Sender<Result<Bytes, Status>>,
-    unsent: String,
+    unsent: Vec<u8>,
     is_within_event: bool,
 }
 
@@ -37,7 +37,7 @@ impl Events {
         let (sender, pieces) = mpsc::channel(1);
         let events = Events {
             pieces: sender,
-            unsent: PREAMBLE.to_owned(),
+            unsent: PREAMBLE.into(),
             is_within_event: false,
         };
         (events, pieces)
@@ -57,7 +57,9 @@ impl Events {
 
     pub(super) async fn key(&mut self, kv: &KeyValue) {
         self.begin("key", "");
-        self.write(json::record(kv)).await;
+        for piece in json::record(kv) {
+            self.write(piece.as_bytes()).await;
+        }
         self.finish(None);
     }
 
@@ -67,30 +69,24 @@ impl Events {
         self.finish(Some(&bookmark.to_string()));
     }
 
-    /// Adds a change to the event of its revision, which begins with the first one.
-    pub(super) async fn change(&mut self, Event { kind, kv, .. }: &Event) {
-        if self.is_within_event {
-            self.unsent += ",";
-        } else {
-            self.begin_revision(kv.mod_revision);
-        }
-        match kind {
-            EventKind::Put => {
-                self.unsent += r#"{"type":"put","#;
-                self.write(json::record(kv)).await;
-            }
-            EventKind::Delete => {
-                self.unsent += r#"{"type":"delete","#;
-                self.write(json::field("key", &kv.key)).await;
-            }
-        }
-        self.unsent += "}";
+    /// Keeps the timeouts of a client and its proxies from running out. A comment is no event, so it says nothing about the copy.
+    pub(super) fn comment(&mut self, text: &str) {
+        self.push(&[": ", text, "\n\n"]);
     }
 
-    /// Ends the event of a revision, after its last [change](Events::change).
+    /// Adds the [JSON of some changes](super::changes) to the event of their revision, which begins with the first ones.
+    pub(super) async fn changes(&mut self, revision: Revision, text: &[u8]) {
+        match self.is_within_event {
+            true => self.push(&[","]),
+            false => self.begin("change", &format!(r#""revision":{revision},"changes":["#)),
+        }
+        self.write(text).await;
+    }
+
+    /// Ends the event of a revision, after its last [changes](Events::changes).
     pub(super) fn finish_revision(&mut self, bookmark: Bookmark) {
         assert!(self.is_within_event, "a revision has at least one change");
-        self.unsent += "]";
+        self.push(&["]"]);
         self.finish(Some(&bookmark.to_string()));
     }
 
@@ -111,33 +107,36 @@ impl Events {
     pub(super) async fn end(self, failure: &Failure) {
         let last = match self.is_within_event {
             true => Err(Status::unavailable("the stream ended within an event")),
-            false => Ok((self.unsent + &end_event(failure)).into()),
+            false => Ok([self.unsent, end_event(failure).into_bytes()].concat().into()),
         };
         // A client that does not read gets no reason.
         drop(self.pieces.send_timeout(last, END_PATIENCE).await);
     }
 
-    fn begin_revision(&mut self, revision: Revision) {
-        self.begin("change", &format!(r#""revision":{revision},"changes":["#));
-    }
-
     fn begin(&mut self, name: &str, fields: &str) {
         self.is_within_event = true;
-        self.unsent.extend(["event: ", name, "\ndata: {", fields]);
+        self.push(&["event: ", name, "\ndata: {", fields]);
     }
 
     fn finish(&mut self, id: Option<&str>) {
-        self.unsent += "}\n";
+        self.push(&["}\n"]);
         if let Some(id) = id {
-            self.unsent.extend(["id: ", id, "\n"]);
+            self.push(&["id: ", id, "\n"]);
         }
-        self.unsent += "\n";
+        self.push(&["\n"]);
         self.is_within_event = false;
     }
 
-    async fn write(&mut self, pieces: impl Iterator<Item = String>) {
-        for piece in pieces {
-            self.unsent += &piece;
+    fn push(&mut self, texts: &[&str]) {
+        for text in texts {
+            self.unsent.extend_from_slice(text.as_bytes());
+        }
+    }
+
+    /// Sends copies: a slice in the HTTP library would keep all of `text` in memory, even after its stream was ended.
+    async fn write(&mut self, text: &[u8]) {
+        for piece in text.chunks(FLUSH_BYTES) {
+            self.unsent.extend_from_slice(piece);
             if self.unsent.len() >= FLUSH_BYTES {
                 self.flush().await;
             }

@@ -1,7 +1,7 @@
 //! The stream that keeps a client's copy of some keys right: the present keys, and then one event for each revision.
 //!
 //! Invariant: after each event with a revision, the client's copy equals the store at that revision. Whenever the stream cannot
-//! continue from the client's last event, it announces a reset and sends the present keys again.
+//! continue from the client's last event, or a revision is too large for an event, it announces a reset and sends the present keys again.
 //!
 //! The stream ends if this member has no leader for three election timeouts, stops, or is no longer in the primary, and if the
 //! user loses its permission. A member that is frozen cannot end it, so heartbeats let the client notice the silence.
@@ -36,13 +36,13 @@ use super::bookmark::Bookmark;
 use super::call::Call;
 use super::events::{Events, INCOMPLETE, only_end};
 use super::keys::empty_key;
-use super::{Answer, Failure, Kind};
+use super::{Answer, Failure, Kind, changes};
 use crate::answers::holding;
 
 const LAST_EVENT_ID: &str = "last-event-id";
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
-/// The changes of a large revision are read from history in parts of this size.
-const PART_BYTES: usize = 64 * 1024;
+/// The ID of a stream's only watcher.
+const WATCH_ID: i64 = 1;
 
 /// Where a stream continues.
 #[derive(Clone, Copy)]
@@ -54,12 +54,12 @@ enum Next {
 }
 
 const COMPACTED: Next = Next::Reset("compacted");
+const TOO_LARGE: Next = Next::Reset("large-change");
 
 pub(super) async fn open(call: &Call<'_>) -> Answer {
     let api = call.api;
     let range = range_of(call)?;
-    let last_id = call.head.headers.get(LAST_EVENT_ID);
-    let last_id = last_id.map_or("", |id| id.to_str().unwrap_or("?"));
+    let last_id = last_id_of(call);
     let context = Context {
         require_leader: true,
         ..call.context.clone()
@@ -78,8 +78,9 @@ pub(super) async fn open(call: &Call<'_>) -> Answer {
             requests,
             answers,
             events,
+            has_caught_up: false,
         };
-        tokio::spawn(for_this_connection(stream.run(first_step(api, last_id))));
+        tokio::spawn(for_this_connection(stream.run(first_step(api, &last_id))));
         Ok(ReceiverStream::new(pieces))
     };
     match api.streamed(rpc!("Watch/Watch"), false, start).await {
@@ -112,6 +113,14 @@ fn range_of(call: &Call<'_>) -> Result<KeyRange, Failure> {
             "the stream needs exactly one of `prefix` and `key`",
         )),
     }
+}
+
+/// The header wins: an `EventSource` reconnects with its first URL, and has the newer ID in the header.
+fn last_id_of(call: &Call<'_>) -> String {
+    let header = call.head.headers.get(LAST_EVENT_ID).filter(|id| !id.is_empty());
+    let parameter = call.query.bytes("lastEventId");
+    let id = header.map(HeaderValue::as_bytes).or(parameter.as_deref());
+    String::from_utf8_lossy(id.unwrap_or_default()).into_owned()
 }
 
 fn read_of(range: &KeyRange) -> RangeRequest {
@@ -172,6 +181,9 @@ struct Stream {
     requests: StreamRequests,
     answers: StreamAnswers,
     events: Events,
+    /// Whether the client has once been sent all that this member had. Until then it gets no heartbeat: a client that fails at
+    /// the same event after each reconnection must not take its copy for fresh.
+    has_caught_up: bool,
 }
 
 impl Stream {
@@ -188,10 +200,6 @@ impl Stream {
     }
 
     async fn serve(&mut self, mut next: Next) -> Result<Infallible, Failure> {
-        if let Next::After(revision) = next {
-            // A client that resumes learns at once that it is connected.
-            self.events.mark("heartbeat", Bookmark::at(&self.api, revision));
-        }
         loop {
             next = match next {
                 // Boxed, so that a stream needs little memory while it waits for changes.
@@ -200,10 +208,7 @@ impl Stream {
                     Err(failure) if failure.kind == Kind::Compacted => COMPACTED,
                     Err(failure) => return Err(failure),
                 },
-                Next::After(revision) => {
-                    self.send_changes(revision).await?;
-                    COMPACTED
-                }
+                Next::After(revision) => self.send_changes(revision).await?,
             };
         }
     }
@@ -231,17 +236,22 @@ impl Stream {
             }
         }
         self.events.mark("ready", Bookmark::at(&self.api, revision));
+        self.has_caught_up = true;
         Ok(revision)
     }
 
-    /// Sends the changes after `revision`. Returns if a compaction has removed the next ones.
-    async fn send_changes(&mut self, mut revision: Revision) -> Result<(), Failure> {
+    /// Sends the changes after `revision`, until the stream needs a reset.
+    async fn send_changes(&mut self, mut revision: Revision) -> Result<Next, Failure> {
         let request = WatchRequest {
             range: self.range.clone(),
             start_revision: revision + 1,
+            watch_id: WATCH_ID,
             ..WatchRequest::default()
         };
         self.requests.create(self.may_watch.clone(), request).await;
+        if !self.has_caught_up {
+            self.requests.progress().await;
+        }
 
         let mut heartbeats = interval_at(Instant::now() + HEARTBEAT_INTERVAL, HEARTBEAT_INTERVAL);
         heartbeats.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -250,22 +260,29 @@ impl Stream {
             let outputs = tokio::select! {
                 outputs = poll_fn(|context| self.answers.poll(context)) => outputs,
                 _ = heartbeats.tick() => {
-                    self.events.mark("heartbeat", Bookmark::at(&self.api, revision));
+                    self.send_heartbeat(revision);
                     // The next heartbeat gets a newer ID, so that the client of a quiet prefix can resume after a compaction.
                     self.requests.progress().await;
                     continue;
                 }
             };
-            for output in outputs.ok_or_else(|| self.answers.failure())? {
+            let mut outputs = outputs.ok_or_else(|| self.answers.failure())?.into_iter();
+            while let Some(output) = outputs.next() {
                 match output {
-                    WatchOutput::Events { events, .. } if events.is_empty() => {
-                        let large = self.answers.next_large().expect("it comes with its message");
-                        revision = Box::pin(self.send_large_revision(large)).await?;
+                    WatchOutput::Events { events, .. } => match self.send_events(events).await? {
+                        Some(last) => revision = last,
+                        None => return self.stop_watcher(outputs.collect()).await.map(|()| TOO_LARGE),
+                    },
+                    WatchOutput::Progress { revision: seen, .. } => {
+                        revision = revision.max(seen);
+                        if !std::mem::replace(&mut self.has_caught_up, true) {
+                            self.send_heartbeat(revision);
+                        }
                     }
-                    WatchOutput::Events { events, .. } => revision = self.send_revisions(&events).await,
-                    WatchOutput::Progress { revision: seen, .. } => revision = revision.max(seen),
                     WatchOutput::Created { .. } => {}
-                    WatchOutput::Canceled { compact_revision, .. } if compact_revision > 0 => return Ok(()),
+                    WatchOutput::Canceled { compact_revision, .. } if compact_revision > 0 => {
+                        return Ok(COMPACTED);
+                    }
                     WatchOutput::Canceled { reason, .. } => {
                         return Err(Failure::new(Kind::Overloaded, reason));
                     }
@@ -274,47 +291,65 @@ impl Stream {
         }
     }
 
-    /// Sends whole revisions, and returns the last one.
-    async fn send_revisions(&mut self, changes: &[Event]) -> Revision {
-        self.api.metrics.events.add(changes.len() as u64);
-        let mut revision = 0;
-        for (at, change) in changes.iter().enumerate() {
-            revision = change.kv.mod_revision;
-            self.events.change(change).await;
-            if changes
-                .get(at + 1)
-                .is_none_or(|next| next.kv.mod_revision != revision)
-            {
-                self.events.finish_revision(Bookmark::at(&self.api, revision));
-            }
+    fn send_heartbeat(&mut self, revision: Revision) {
+        match self.has_caught_up {
+            true => self.events.mark("heartbeat", Bookmark::at(&self.api, revision)),
+            false => self.events.comment("catching up"),
         }
-        revision
     }
 
-    /// Sends a revision while it is read from history, and returns it.
-    async fn send_large_revision(&mut self, mut large: LargeRevision) -> Result<Revision, Failure> {
+    /// Ends the watcher, and drops its remaining outputs, which begin with `outputs`.
+    async fn stop_watcher(&mut self, mut outputs: Vec<WatchOutput>) -> Result<(), Failure> {
+        self.requests.cancel(WATCH_ID).await;
+        let is_last = |output: WatchOutput| matches!(output, WatchOutput::Canceled { .. });
+        while !outputs.into_iter().any(is_last) {
+            let next = poll_fn(|context| self.answers.poll(context)).await;
+            outputs = next.ok_or_else(|| self.answers.failure())?;
+        }
+        Ok(())
+    }
+
+    /// Sends the revisions of one output, and returns the last one; `None` if it stops before one that is too large.
+    async fn send_events(&mut self, events: Vec<Event>) -> Result<Option<Revision>, Failure> {
+        if events.is_empty() {
+            let large = self.answers.next_large().expect("it comes with its message");
+            return Box::pin(self.send_large_revision(large)).await;
+        }
+        let mut revision = 0;
+        for of_revision in events.chunk_by(is_same_revision) {
+            let Some(text) = changes::text_if_it_fits(&self.api, of_revision) else {
+                return Ok(None);
+            };
+            revision = of_revision[0].kv.mod_revision;
+            self.api.metrics.events.add(of_revision.len() as u64);
+            self.events.changes(revision, &text).await;
+            self.events.finish_revision(Bookmark::at(&self.api, revision));
+        }
+        Ok(Some(revision))
+    }
+
+    /// Like [`Self::send_events`] for a revision that is sent while it is read from history.
+    async fn send_large_revision(&mut self, mut large: LargeRevision) -> Result<Option<Revision>, Failure> {
+        if !changes::large_revision_fits(&self.api, large.clone()).await? {
+            return Ok(None);
+        }
         let mut revision = 0;
         while !large.is_done() {
-            let read = move || (large.next(PART_BYTES), large);
-            let changes;
-            (changes, large) = self.api.reads.on_thread(read).await?;
-            // The client resumes before this revision, and learns then if it is compacted.
-            let changes = changes.map_err(|error| {
-                let text = format!("cannot read the changes of a large revision: {error}; resume the stream");
-                Failure::new(Kind::Unavailable, text)
-            })?;
-
-            self.api.metrics.events.add(changes.len() as u64);
-            let bytes = changes
+            let part = changes::next_part(&self.api, &mut large).await?;
+            let bytes = part
                 .iter()
                 .map(|change| change.kv.key.len() + change.kv.value.len());
             let _reserved = self.api.reads.memory().events().charge(bytes.sum());
-            for change in &changes {
-                revision = change.kv.mod_revision;
-                self.events.change(change).await;
-            }
+            revision = part[0].kv.mod_revision;
+            self.api.metrics.events.add(part.len() as u64);
+            let text = changes::text_of(&self.api, &part);
+            self.events.changes(revision, &text).await;
         }
         self.events.finish_revision(Bookmark::at(&self.api, revision));
-        Ok(revision)
+        Ok(Some(revision))
     }
+}
+
+fn is_same_revision(one: &Event, other: &Event) -> bool {
+    one.kv.mod_revision == other.kv.mod_revision
 }

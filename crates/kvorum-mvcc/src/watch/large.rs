@@ -20,6 +20,18 @@ pub struct LargeRevision {
     /// The numbers of the changes that are not read yet. The last one is wanted.
     rest: RangeInclusive<u32>,
     read: Arc<Read>,
+    /// The number of all its events.
+    pub events: usize,
+    /// The size of their keys together.
+    pub key_bytes: usize,
+}
+
+/// Where the events of one watcher are among the changes of a revision.
+struct Span {
+    first: u32,
+    last: u32,
+    events: usize,
+    key_bytes: usize,
 }
 
 impl std::fmt::Debug for LargeRevision {
@@ -71,12 +83,22 @@ impl Hub {
         reading: Reading,
         revision: Revision,
     ) -> Result<(), ReadError> {
-        let (mut spans, mut sub) = (BTreeMap::<WatcherId, (u32, u32)>::new(), 0);
+        let (mut spans, mut sub) = (BTreeMap::<WatcherId, Span>::new(), 0);
         let Some(index) = self.lanes[reading.lane()].index(revision) else {
             return Ok(());
         };
         view.history(revision, 1, 0, |key, kind, _| {
-            index.each(key, kind, |id| spans.entry(id).or_insert((sub, sub)).1 = sub);
+            index.each(key, kind, |id| {
+                let span = spans.entry(id).or_insert(Span {
+                    first: sub,
+                    last: sub,
+                    events: 0,
+                    key_bytes: 0,
+                });
+                span.last = sub;
+                span.events += 1;
+                span.key_bytes += key.len();
+            });
             sub += 1;
             Wanted::No
         })?;
@@ -85,7 +107,7 @@ impl Hub {
         let compacted_max = (revision - 1).max(view.compacted());
         let header = self.revision();
         let mut left_behind = BTreeSet::new();
-        for (id, (first, last)) in spans {
+        for (id, span) in spans {
             let stream = self
                 .streams
                 .get_mut(&id.stream)
@@ -100,8 +122,10 @@ impl Hub {
                 view => view.changes(revision, subs, bytes_max, &wanted),
             };
             let large = LargeRevision {
-                rest: first..=last,
+                rest: span.first..=span.last,
                 read: Arc::new(read),
+                events: span.events,
+                key_bytes: span.key_bytes,
             };
             stream.give_large(id.watch, header, large);
             self.ready.insert(id.stream);

@@ -33,6 +33,7 @@ mod raft_kv;
 mod refusals;
 mod replica;
 mod rest;
+mod stalled;
 mod tls_port;
 mod urgent;
 mod v1;
