@@ -6,6 +6,7 @@
 //! | response data in the HTTP library | a sixteenth of that | responses leave in small pieces |
 //! | long answers of JSON streams, each of which is one HTTP chunk | half of that | streams wait |
 //! | watch events in the hub, and those on their way out | a quarter of that, each | watchers lag |
+//! | the JSON of recent changes, for streams that come later | an eighth of that | the oldest is dropped |
 //! | output in the kernel's sockets | a quarter of that | stalled clients are disconnected |
 //! | requests in progress, beyond the first few of a connection | three quarters of that | the connections with the most are refused |
 //! | renewals, unlocks and revocations that the row above refuses, beyond the first few | 1/32 of that | the same |
@@ -76,7 +77,7 @@ impl ClientMemory {
             urgent: Budget::new(bytes / 32),
             refused: Counter::default(),
             socket_bytes_max: bytes / 4,
-            encodings: Encodings::default(),
+            encodings: Encodings::new(bytes / 8),
         }))
     }
 

@@ -15,8 +15,6 @@ use super::PIECE_BYTES;
 use crate::memory::budget::{Budget, Reserved};
 use crate::mutex::lock;
 
-/// The memory for texts that no stream is sending at present. One stream is often done before the next begins.
-const RECENT_BYTES_MAX: usize = 4 << 20;
 /// What an entry takes beside its source and its text.
 const ENTRY_BYTES: usize = 256;
 /// So many bytes of a message include its revision and its first key.
@@ -29,6 +27,8 @@ pub enum Source<'a> {
     Changes(Cow<'a, [Event]>),
     /// A `WatchResponse` in protobuf, for the JSON gateway.
     Response(Cow<'a, [u8]>),
+    /// The field of such a response with one large event.
+    Event(Cow<'a, [u8]>),
 }
 
 impl Source<'_> {
@@ -41,7 +41,7 @@ impl Source<'_> {
                     .map(|first| (first.kv.mod_revision, &first.kv.key));
                 FxBuildHasher.hash_one((changes.len(), first))
             }
-            Source::Response(bytes) => {
+            Source::Response(bytes) | Source::Event(bytes) => {
                 FxBuildHasher.hash_one((bytes.len(), &bytes[..bytes.len().min(HASHED_BYTES)]))
             }
         }
@@ -51,12 +51,13 @@ impl Source<'_> {
         match self {
             Source::Changes(changes) => Source::Changes(changes.to_vec().into()),
             Source::Response(bytes) => Source::Response(bytes.to_vec().into()),
+            Source::Event(bytes) => Source::Event(bytes.to_vec().into()),
         }
     }
 }
 
 /// The texts that streams are sending, and the newest others.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Encodings(Mutex<Entries>);
 
 #[derive(Debug, Default)]
@@ -64,6 +65,7 @@ struct Entries {
     by_hash: FxHashMap<u64, Weak<Entry>>,
     recent: VecDeque<Arc<Entry>>,
     recent_bytes: usize,
+    recent_bytes_max: usize,
 }
 
 #[derive(Debug)]
@@ -87,6 +89,14 @@ impl AsRef<[u8]> for InUse {
 }
 
 impl Encodings {
+    /// Keeps `recent_bytes_max` of texts that no stream is sending, because one stream is often done before the next begins.
+    pub(super) fn new(recent_bytes_max: usize) -> Self {
+        Encodings(Mutex::new(Entries {
+            recent_bytes_max,
+            ..Entries::default()
+        }))
+    }
+
     /// The text for `source`, if it is known. While any stream has a long text, that counts once in `budget`.
     pub fn get(&self, source: &Source<'_>, budget: &Budget) -> Option<Bytes> {
         let hash = source.hash();
@@ -115,11 +125,11 @@ impl Entries {
         self.by_hash.insert(hash, Arc::downgrade(entry));
 
         let bytes = entry.all_bytes();
-        if bytes <= RECENT_BYTES_MAX {
+        if bytes <= self.recent_bytes_max {
             self.recent.push_back(entry.clone());
             self.recent_bytes += bytes;
         }
-        while self.recent_bytes > RECENT_BYTES_MAX
+        while self.recent_bytes > self.recent_bytes_max
             && let Some(oldest) = self.recent.pop_front()
         {
             self.recent_bytes -= oldest.all_bytes();
@@ -132,7 +142,7 @@ impl Entry {
     fn own_bytes(&self) -> usize {
         let source_bytes = match &self.source {
             Source::Changes(changes) => size_of_val(&**changes),
-            Source::Response(bytes) => bytes.len(),
+            Source::Response(bytes) | Source::Event(bytes) => bytes.len(),
         };
         ENTRY_BYTES + source_bytes + self.text.len()
     }
@@ -140,7 +150,7 @@ impl Entry {
     fn all_bytes(&self) -> usize {
         let changes: &[Event] = match &self.source {
             Source::Changes(changes) => changes,
-            Source::Response(_) => &[],
+            Source::Response(_) | Source::Event(_) => &[],
         };
         let records = changes
             .iter()
@@ -168,13 +178,15 @@ impl Entry {
 mod tests {
     use super::*;
 
+    const RECENT_BYTES_MAX: usize = 4 << 20;
+
     fn response(last: u8) -> Source<'static> {
         Source::Response([vec![0; HASHED_BYTES], vec![last]].concat().into())
     }
 
     #[test]
     fn a_text_counts_once_and_only_while_streams_have_it() {
-        let (encodings, budget) = (Encodings::default(), Budget::new(1 << 20));
+        let (encodings, budget) = (Encodings::new(RECENT_BYTES_MAX), Budget::new(1 << 20));
         let first = encodings.insert(&response(1), vec![b'x'; 100_000], &budget);
         let second = encodings.get(&response(1), &budget).unwrap();
         assert_eq!(first.as_ptr(), second.as_ptr());
@@ -188,7 +200,7 @@ mod tests {
 
     #[test]
     fn a_source_with_the_same_hash_gets_no_text() {
-        let (encodings, budget) = (Encodings::default(), Budget::new(1 << 20));
+        let (encodings, budget) = (Encodings::new(RECENT_BYTES_MAX), Budget::new(1 << 20));
         encodings.insert(&response(1), b"secret".to_vec(), &budget);
         assert_eq!(response(1).hash(), response(2).hash());
         assert_eq!(encodings.get(&response(2), &budget), None);
@@ -196,7 +208,7 @@ mod tests {
 
     #[test]
     fn old_texts_stay_only_while_they_are_sent() {
-        let (encodings, budget) = (Encodings::default(), Budget::new(1 << 20));
+        let (encodings, budget) = (Encodings::new(RECENT_BYTES_MAX), Budget::new(1 << 20));
         let source = |number: u32| Source::Response(number.to_be_bytes().to_vec().into());
         let insert = |number| encodings.insert(&source(number), vec![0; RECENT_BYTES_MAX / 10], &budget);
         let _sent = insert(0);

@@ -6,7 +6,9 @@ use std::time::{Duration, Instant};
 use bytes::{Buf, Bytes, BytesMut};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
+use kvorum_api::memory::ClientMemory;
 use kvorum_api::memory::budget::{Budget, Held, Reserved};
+use kvorum_api::memory::encodings::Source;
 use prost_reflect::prost::encoding::{WireType, decode_key, decode_varint};
 use prost_reflect::{DynamicMessage, FieldDescriptor, MessageDescriptor};
 use tokio_stream::{Stream, StreamExt};
@@ -115,15 +117,23 @@ impl Responses {
         Ok(self.take(bytes))
     }
 
-    /// Appends the JSON of a response from [`Self::next_whole`].
-    pub(super) fn write_whole(&mut self, mut message: Bytes, json: &mut Vec<u8>) -> Result<(), Status> {
+    /// Appends the JSON of a response from [`Self::next_whole`]. Streams that lag get the same event in different responses,
+    /// so each large field is shared by itself.
+    pub(super) fn write_whole(
+        &mut self,
+        mut message: Bytes,
+        json: &mut Vec<u8>,
+        memory: Option<&ClientMemory>,
+    ) -> Result<(), Status> {
         let mut is_first = true;
         while is_first || !message.is_empty() {
-            let fields = match complete_fields(&message) {
-                (0, _) => std::mem::take(&mut message),
-                (bytes, _) => message.split_to(bytes),
+            let bytes = match complete_fields(&message[..message.len().min(BATCH_BYTES)]) {
+                (0, 0) => message.len(),
+                (0, large_field) => large_field.min(message.len()),
+                (small_fields, _) => small_fields,
             };
-            json.append(&mut self.convert(fields, is_first, message.is_empty())?.json);
+            let (fields, memory) = (message.split_to(bytes), memory.filter(|_| bytes > BATCH_BYTES));
+            json.append(&mut self.convert(fields, is_first, message.is_empty(), memory)?.json);
             is_first = false;
         }
         Ok(())
@@ -157,7 +167,7 @@ impl Responses {
                 if complete == left || complete >= BATCH_BYTES {
                     self.left = (complete < left).then(|| left - complete);
                     let fields = self.take(complete);
-                    return self.convert(fields, is_first, complete == left).map(Some);
+                    return self.convert(fields, is_first, complete == left, None).map(Some);
                 }
                 if next_field > self.field_bytes_max {
                     return Err(Status::aborted(
@@ -191,11 +201,25 @@ impl Responses {
     }
 
     /// Converts the next fields of a message. Protobuf decodes some fields of a message like a whole message, and the elements
-    /// of a list follow each other.
-    fn convert(&mut self, fields: Bytes, is_first: bool, is_last: bool) -> Result<Text, Status> {
-        let message = DynamicMessage::decode(self.descriptor.clone(), fields);
+    /// of a list follow each other. With `memory`, other streams share the work.
+    fn convert(
+        &mut self,
+        fields: Bytes,
+        is_first: bool,
+        is_last: bool,
+        memory: Option<&ClientMemory>,
+    ) -> Result<Text, Status> {
+        let message = DynamicMessage::decode(self.descriptor.clone(), fields.clone());
         let message = message.map_err(|error| Status::internal(error.to_string()))?;
-        let object = json::write(&message, "", "");
+        let write = || json::write(&message, "", "");
+        let object = match memory {
+            None => write(),
+            Some(memory) => {
+                let (encodings, source) = (memory.encodings(), Source::Event(fields[..].into()));
+                let known = encodings.get(&source, memory.chunks());
+                known.unwrap_or_else(|| encodings.insert(&source, write().to_vec(), memory.chunks()))
+            }
+        };
         let mut members = &object[1..object.len() - 1];
         let mut json = Vec::with_capacity(object.len() + 16);
         if is_first {
@@ -229,7 +253,7 @@ impl Responses {
     }
 }
 
-/// The size of the complete fields at the start of `data`, up to a batch, and the size of the next field if it is known, or else 0.
+/// The size of the complete fields at the start of `data`, and the size of the next field if it is known, or else 0.
 fn complete_fields(data: &[u8]) -> (usize, usize) {
     let field_bytes = |field: &[u8]| {
         let mut rest = field;
@@ -244,7 +268,7 @@ fn complete_fields(data: &[u8]) -> (usize, usize) {
     let mut complete = 0;
     loop {
         match field_bytes(&data[complete..]) {
-            Some(bytes) if complete < BATCH_BYTES && complete + bytes <= data.len() => complete += bytes,
+            Some(bytes) if complete + bytes <= data.len() => complete += bytes,
             next => return (complete, next.unwrap_or(0)),
         }
     }
@@ -300,7 +324,7 @@ mod tests {
             for text in &texts {
                 let bytes = responses.next_bytes().await.unwrap().unwrap();
                 let (message, mut json) = (responses.next_whole(bytes).await.unwrap(), Vec::new());
-                responses.write_whole(message, &mut json).unwrap();
+                responses.write_whole(message, &mut json, None).unwrap();
                 assert!(json == text.as_bytes(), "as a whole, in frames of {frame_bytes}");
             }
         }

@@ -130,7 +130,8 @@ impl Lines {
             return Ok(line);
         }
         let mut line = LINE_START.to_vec();
-        self.responses.write_whole(response.clone(), &mut line)?;
+        self.responses
+            .write_whole(response.clone(), &mut line, Some(&self.memory))?;
         line.extend_from_slice(LINE_END);
         Ok(encodings.insert(&source, line, budget))
     }
