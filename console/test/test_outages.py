@@ -20,7 +20,8 @@ INTERVAL_MS = 1000
 EXPECTED = {"set-aside", "slow-disk", "slow-network"}
 # The first five steps of this seed have each kind of fault.
 SEED = int(os.environ.get("KVORUM_TEST_SEED", "167"))
-STEPS = 5 * int(os.environ.get("KVORUM_TEST_SCALE", "1"))
+SCALE = int(os.environ.get("KVORUM_TEST_SCALE", "1"))
+STEPS = 5 * SCALE
 
 
 @pytest.fixture(scope="module")
@@ -146,6 +147,7 @@ def test_emptied_members_are_called_waiting_and_leave_the_table_readable(blank, 
     blank.photograph("emptied")
 
 
+@pytest.mark.skipif(SCALE == 1, reason="a long round: .ci/run release console")
 def test_lost_disks_spare_a_member_with_all_writes():
     with playground(size=5) as demo:
         demo.client("node-1").put({"earlier": "yes"})
