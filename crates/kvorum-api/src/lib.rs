@@ -19,6 +19,7 @@ pub mod errors;
 pub mod fair;
 pub mod grpc;
 pub mod limits;
+pub mod locks;
 pub mod member;
 pub mod memory;
 pub mod methods;
@@ -62,6 +63,7 @@ mod tests {
         "member",
         "admin",
         "grpc",
+        "locks",
         "metrics_page",
     ];
 

@@ -117,6 +117,12 @@ impl Call<'_> {
         result
     }
 
+    /// Like [`Call::end`], for a call that has failed.
+    pub fn fail(self, status: Status) -> Status {
+        self.end_with(status.code());
+        status
+    }
+
     pub(crate) fn method(&self) -> Rpc {
         self.method
     }

@@ -23,8 +23,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::call::{Backoff, Call};
 use crate::proto::etcd;
-use crate::proto::etcd::range_request::{SortOrder, SortTarget};
-use crate::{Client, Condition, Error, Op, Txn, prefix_range};
+use crate::{Client, Condition, Error, Op, Txn};
 
 /// TTL of the lease that is created for a call without one, in seconds. etcd's servers use the same.
 const LEASE_TTL_S: i64 = 60;
@@ -175,21 +174,12 @@ impl Client {
 
     /// The create revision of `key`, if it holds the lock `name` now. Waits for a server without a time limit.
     pub(crate) async fn held_since(&self, name: &[u8], key: &Bytes) -> Option<i64> {
-        let (first, range_end) = prefix_range(&[name, b"/"].concat());
-        let oldest = etcd::RangeRequest {
-            key: first,
-            range_end,
-            limit: 1,
-            keys_only: true,
-            sort_order: SortOrder::Ascend.into(),
-            sort_target: SortTarget::Create.into(),
-            ..Default::default()
-        };
         let mut backoff = Backoff::new();
         loop {
-            match self.range(oldest.clone()).await {
-                Ok(found) => {
-                    let holder = found.kvs.first().filter(|holder| holder.key == key);
+            // A range that is sorted by age would scan the queue for each waiter.
+            match self.leader(Bytes::copy_from_slice(name)).await {
+                Ok(holder) => {
+                    let holder = holder.filter(|holder| holder.key == key);
                     return holder.map(|holder| holder.create_revision);
                 }
                 Err(Error::Unavailable { .. } | Error::Unknown { .. }) => sleep(backoff.next()).await,

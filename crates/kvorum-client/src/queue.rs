@@ -98,6 +98,19 @@ impl Client {
         to_the_end(async move { client.write("/v3electionpb.Election/Resign", request).await }).await
     }
 
+    /// The key and value of the leader of the election `name`, or of the holder of that lock. `None` if there is none.
+    ///
+    /// # Errors
+    /// As for every read: see [`Error`].
+    pub async fn leader(&self, name: impl Into<Bytes>) -> Result<Option<KeyValue>, Error> {
+        let request = election::LeaderRequest { name: name.into() };
+        match self.read("/v3electionpb.Election/Leader", request).await {
+            Ok(election::LeaderResponse { kv, .. }) => Ok(kv),
+            Err(Error::Rejected { message, .. }) if EtcdError::NoElectionLeader.is_in(&message) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
     /// The leader of the election `name` and its value, now and at each change.
     pub fn observe(&self, name: impl Into<Bytes>) -> Observer {
         Observer(Steps::new(Observing {

@@ -9,7 +9,6 @@ use bytes::Bytes;
 use kvorum_cli::escape;
 use kvorum_cli::failure::{Failure, print_error};
 use kvorum_client::proto::etcd::RangeRequest;
-use kvorum_client::proto::etcd::range_request::{SortOrder, SortTarget};
 use kvorum_client::{Client, Error, prefix_range};
 use kvorum_model::units::format_duration;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -25,7 +24,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
 const NOTICE_DELAY: Duration = Duration::from_secs(1);
 /// The pause between two lookups of `--no-wait`, while the request for a free lock is on its way.
 const LOOKUP_PAUSE: Duration = Duration::from_millis(100);
-/// How many of the oldest keys are searched for one without a lease.
+/// A queue of this length is searched for a key without a lease. Of a longer one, only the holder is read, because each waiter would scan it.
 const QUEUE_KEYS_MAX: i64 = 100;
 
 /// What a command waits for.
@@ -151,11 +150,14 @@ impl Attempt {
             range_end,
             limit: QUEUE_KEYS_MAX,
             keys_only: true,
-            sort_order: SortOrder::Ascend.into(),
-            sort_target: SortTarget::Create.into(),
             ..Default::default()
         };
-        let queue = self.client.range(request).await?.kvs;
+        let listed = self.client.range(request).await?;
+        let mut queue = match listed.more {
+            true => Vec::from_iter(self.client.leader(self.name.clone()).await?),
+            false => listed.kvs,
+        };
+        queue.sort_by_key(|record| record.create_revision);
         let mut ahead = queue.iter().take_while(|record| record.key != own);
         Ok(match ahead.clone().find(|record| record.lease == 0) {
             Some(record) => Some(Obstacle::OrdinaryKey(record.key.clone())),

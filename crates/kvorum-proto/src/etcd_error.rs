@@ -41,6 +41,7 @@ errors! {
     MessageTooLarge: "message larger than max",
     MessageTooLong: "message length too large",
     NameNotFound: "name not found",
+    NoElectionLeader: "election: no leader",
     NoLeader: "etcdserver: no leader",
     NoRootRole: "root user does not have root role",
     NoRootUser: "root user does not exist",

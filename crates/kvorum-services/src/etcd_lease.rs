@@ -43,7 +43,7 @@ impl EtcdLease {
 
     /// Generates a positive lease ID that is probably unused. A client session rejects a retry that differs from the
     /// original command. So in a session, the lease ID depends only on the session ID and the sequence number.
-    fn choose(&self, context: &Context) -> i64 {
+    pub(crate) fn choose(&self, context: &Context) -> i64 {
         let mut hasher = FxHasher::default();
         match context.session {
             Some(session) => {
@@ -60,10 +60,7 @@ impl EtcdLease {
         (hasher.finish() as i64 & i64::MAX).max(1)
     }
 
-    pub(crate) async fn grant(
-        &self,
-        request: Request<pb::LeaseGrantRequest>,
-    ) -> Result<pb::LeaseGrantResponse, Status> {
+    async fn grant(&self, request: Request<pb::LeaseGrantRequest>) -> Result<pb::LeaseGrantResponse, Status> {
         let context = Context::of(&request, &self.api.handle)?;
         let pb::LeaseGrantRequest {
             ttl: ttl_s,

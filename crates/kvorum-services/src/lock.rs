@@ -8,26 +8,26 @@ use kvorum_proto::etcdserverpb as pb;
 use kvorum_proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 use tonic::{Request, Response, Status};
 
-use crate::concurrency::{Caller, Queues, step_failed};
+use crate::EtcdKv;
+use crate::concurrency::{Caller, step_failed};
 
 /// The gRPC service `v3lockpb.Lock`.
 #[derive(Clone, Debug)]
-pub struct LockService(Queues);
+pub struct LockService(MemberApi);
 
 impl LockService {
     /// Creates the service.
     pub(crate) fn of(api: MemberApi) -> Self {
-        LockService(Queues::new(api))
+        LockService(api)
     }
 
     async fn acquire(&self, request: Request<LockRequest>) -> Result<LockResponse, Status> {
-        let caller = Caller::of(&request);
+        let caller = Caller::of(&self.0, &request)?;
         let LockRequest { name, lease } = request.into_inner();
-        let mut entry = self.0.join(&caller, &name, lease, None).await?;
-        let header = entry.acquire("mutex: session is expired").await?;
+        let (acquired, _) = caller.acquire("mutex", &name, lease, None).await?;
         Ok(LockResponse {
-            header: Some(header),
-            key: entry.key.clone(),
+            header: Some(self.0.header(acquired.revision)),
+            key: acquired.place.key,
         })
     }
 
@@ -38,7 +38,8 @@ impl LockService {
             ..pb::DeleteRangeRequest::default()
         };
         let request = Request::from_parts(metadata, extensions, delete);
-        let deleted = self.0.delete(request).await.map_err(step_failed)?;
+        let kv = EtcdKv::of(self.0.clone());
+        let deleted = kv.whole_deletion(request).await.map_err(step_failed)?;
         Ok(UnlockResponse {
             header: deleted.header,
         })
@@ -48,16 +49,13 @@ impl LockService {
 // The gRPC methods.
 impl LockService {
     pub(crate) async fn lock(&self, request: Request<LockRequest>) -> Result<Response<LockResponse>, Status> {
-        self.0.api.counted(rpc!("Lock/Lock"), self.acquire(request)).await
+        self.0.counted(rpc!("Lock/Lock"), self.acquire(request)).await
     }
 
     pub(crate) async fn unlock(
         &self,
         request: Request<UnlockRequest>,
     ) -> Result<Response<UnlockResponse>, Status> {
-        self.0
-            .api
-            .counted(rpc!("Lock/Unlock"), self.release(request))
-            .await
+        self.0.counted(rpc!("Lock/Unlock"), self.release(request)).await
     }
 }

@@ -3,6 +3,7 @@
 
 use std::time::Instant;
 
+use http::HeaderMap;
 use tonic::{Request, Status};
 
 use crate::context::timeout_of;
@@ -20,7 +21,12 @@ pub struct Patience {
 impl Patience {
     /// Reads the timeout of a request that has just arrived.
     pub fn of<T>(request: &Request<T>) -> Patience {
-        let timeout = timeout_of(request.metadata().as_ref());
+        Patience::of_headers(request.metadata().as_ref())
+    }
+
+    /// Like [`Patience::of`], for an HTTP request.
+    pub fn of_headers(headers: &HeaderMap) -> Patience {
+        let timeout = timeout_of(headers);
         Patience {
             deadline: timeout.and_then(|timeout| Instant::now().checked_add(timeout)),
         }

@@ -19,10 +19,12 @@
 pub mod admission;
 pub mod answers;
 mod api_tokens;
+pub mod changes;
 pub mod entries;
 pub mod inspection;
 mod lease_reads;
 pub mod list;
+pub(crate) mod mirror;
 pub mod reads;
 pub mod status;
 

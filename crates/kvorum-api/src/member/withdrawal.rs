@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kvorum_model::{
     Caller, Command, Compare, CompareResult, CompareTarget, DeleteRangeRequest, Error, KeyRange, ROOT_USER,
-    RequestOp, Revision, TxnRequest,
+    Reply, RequestOp, Revision, TxnRequest,
 };
 use kvorum_mvcc::Applied;
 
@@ -24,9 +24,10 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 impl MemberApi {
     /// Deletes `key` if its last write has the revision `written`. Retries through an outage, until this member stops.
+    /// Returns whether it has deleted the key.
     ///
     /// No permission is checked, so `written` must be the revision of the request's own write of that key.
-    pub async fn withdraw(self, key: Bytes, written: Revision, audit: RequestAudit) {
+    pub(crate) async fn withdraw(self, key: Bytes, written: Revision, audit: RequestAudit) -> bool {
         let command = deletion(key.clone(), written);
         let mut pause = PAUSE_FIRST;
         let result = loop {
@@ -39,12 +40,16 @@ impl MemberApi {
         };
 
         audit.cleaned_up(&command, &result);
-        if let Err(error) = result.and_then(|applied| applied.result.map_err(RequestError::refused)) {
-            tracing::warn!(
-                key = %key.escape_ascii(),
-                %error,
-                "cannot delete the key of a canceled lock or election request; delete it, or let its lease expire"
-            );
+        match result.and_then(|applied| applied.result.map_err(RequestError::refused)) {
+            Ok(reply) => matches!(reply, Reply::Txn(txn) if txn.succeeded),
+            Err(error) => {
+                tracing::warn!(
+                    key = %key.escape_ascii(),
+                    %error,
+                    "cannot delete the key of a canceled lock or election request; delete it, or let its lease expire"
+                );
+                false
+            }
         }
     }
 

@@ -98,8 +98,12 @@ pub(super) const TABLE: &[(&str, &str, Endpoint)] = &[
     ("GET", "/v1/leases/{id}", Endpoint::V1(Route::Inspect)),
     ("PUT", "/v1/leases/{id}", Endpoint::V1(Route::Renew)),
     ("DELETE", "/v1/leases/{id}", Endpoint::V1(Route::Revoke)),
+    ("GET", "/v1/locks/{name}", Endpoint::V1(Route::Holder)),
     ("POST", "/v1/locks/{name}", Endpoint::V1(Route::Lock)),
     ("DELETE", "/v1/locks/{name}", Endpoint::V1(Route::Unlock)),
+    ("GET", "/v1/locks", Endpoint::V1(Route::Holder)),
+    ("POST", "/v1/locks", Endpoint::V1(Route::Lock)),
+    ("DELETE", "/v1/locks", Endpoint::V1(Route::Unlock)),
     ("POST", "/v1/login", Endpoint::V1(Route::Login)),
     ("POST", "/v1/logout", Endpoint::V1(Route::Logout)),
     ("GET", "/kv/{key}", Endpoint::KvGet),
@@ -289,8 +293,8 @@ mod tests {
                 .map(|parameter| parameter["name"].as_str().unwrap())
                 .collect();
             let mut accepted: BTreeSet<&str> = route.parameters().iter().copied().collect();
-            if path.ends_with("{key}") {
-                accepted.remove("key");
+            if let Some((_, in_path)) = path.split_once('{') {
+                accepted.remove(in_path.trim_end_matches('}'));
             }
             assert_eq!(described, accepted, "{method} {path}");
         }

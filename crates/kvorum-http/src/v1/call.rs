@@ -16,6 +16,7 @@ use kvorum_proto::Outcome;
 use prost_reflect::prost::Message;
 use tonic::Status;
 
+use super::Failure;
 use super::idempotency::Attempt;
 use super::query::Query;
 use crate::calls::Caller;
@@ -45,6 +46,17 @@ impl From<Answer> for Written {
 }
 
 impl Call<'_> {
+    /// A key or a name is in the path, or in a parameter, which proxies do not rewrite.
+    pub(super) fn path_or_parameter(&self, parameter: &str) -> Result<Bytes, Failure> {
+        match self.query.bytes(parameter) {
+            Some(_) if !self.name.is_empty() => Err(Failure::invalid(format!(
+                "both the path and the parameter `{parameter}` give a {parameter}; remove one"
+            ))),
+            Some(value) => Ok(value),
+            None => Ok(self.name.clone()),
+        }
+    }
+
     /// Proposes a command, which the metrics count as a call of `method`.
     pub(super) async fn write(&self, method: Rpc, command: Command) -> Result<Written, Status> {
         let write = async { Ok(self.propose(&self.context, command).await?) };
@@ -116,12 +128,8 @@ impl Call<'_> {
     pub(super) async fn check_write(&self, method: Rpc, command: &Command) -> Result<(), Status> {
         match self.api.check_write(&self.context, command).await {
             Ok(()) => Ok(()),
-            Err(error) => self.api.metrics.begin_call(method).end(Err(error.into())),
+            Err(error) => Err(self.api.metrics.begin_call(method).fail(error.into())),
         }
-    }
-
-    pub(super) fn caller(&self) -> Caller {
-        Caller::of(&self.head.headers, &self.head.extensions)
     }
 
     /// Calls a gRPC method of this member.
@@ -130,7 +138,8 @@ impl Call<'_> {
         path: &'static str,
         request: impl Message,
     ) -> Result<A, Status> {
-        self.caller().unary(self.services, path, request).await
+        let caller = Caller::of(&self.head.headers, &self.head.extensions);
+        caller.unary(self.services, path, request).await
     }
 }
 

@@ -3,6 +3,7 @@
 //! A text names only keys that the request has named. The keys of a lease may belong to another user.
 
 use kvorum_api::activity::now_ms;
+use kvorum_api::locks::LockName;
 use kvorum_api::port::Secured;
 use kvorum_api::time::rfc_3339;
 use kvorum_model::{Access, Caller, KeyRange, RequestOp, TxnRequest};
@@ -123,6 +124,7 @@ fn needs(call: &Call<'_>, route: Route, body: bytes::Bytes) -> Vec<Need> {
     };
     let is_conditional =
         Precondition::of(&call.head.headers).is_ok_and(|given| given != Precondition::default());
+    let queue = || LockName::new(&named).keys().clone();
     match route {
         Route::Get | Route::GetOrList | Route::Watch => vec![(Access::Read, keys)],
         Route::Put | Route::Delete if is_conditional => {
@@ -130,10 +132,9 @@ fn needs(call: &Call<'_>, route: Route, body: bytes::Bytes) -> Vec<Need> {
         }
         Route::Put | Route::Delete => vec![(Access::Write, keys)],
         Route::Txn => txn::request::parse(body).map(needs_of_txn).unwrap_or_default(),
-        Route::Lock | Route::Unlock => {
-            let queue = KeyRange::prefix(&[&named[..], b"/"].concat());
-            vec![(Access::Read, queue.clone()), (Access::Write, queue)]
-        }
+        Route::Holder => vec![(Access::Read, queue())],
+        Route::Lock => vec![(Access::Read, queue()), (Access::Write, queue())],
+        Route::Unlock => vec![(Access::Write, queue())],
         Route::Grant | Route::Inspect | Route::Renew | Route::Revoke | Route::Login | Route::Logout => {
             Vec::new()
         }

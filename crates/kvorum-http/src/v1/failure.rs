@@ -1,5 +1,7 @@
 //! The errors of this API: an HTTP status, a stable code, a message with advice, and the outcome of a write.
 
+use std::fmt::Display;
+
 use http::header::{RETRY_AFTER, WWW_AUTHENTICATE};
 use http::{HeaderValue, Response, StatusCode};
 use kvorum_api::errors::RequestError;
@@ -70,9 +72,9 @@ const NEW_LEASE: &str = "the lease has expired or was revoked, so grant a new on
 const OTHER_MEMBER: &str = "try again, preferably at another member";
 const SMALLER: &str = "send less data, or raise --request-bytes-max (with etcd's flags: --max-request-bytes)";
 
-/// The kinds of etcd's errors, and their advice. Only their texts identify them, because locks report most as `Unknown`.
+/// The kinds of etcd's errors, and their advice. Only their texts identify them.
 #[rustfmt::skip]
-const OF_ETCD: [(EtcdError, Kind, &str); 19] = [
+const OF_ETCD: [(EtcdError, Kind, &str); 18] = [
     // This comes first, because its text can quote any key.
     (EtcdError::NoSpace, Kind::NoSpace, "`kvorum doctor` says how to make room"),
     (EtcdError::NoUser, Kind::Unauthenticated, LOG_IN),
@@ -83,7 +85,6 @@ const OF_ETCD: [(EtcdError, Kind, &str); 19] = [
     (EtcdError::AuthenticationOff, Kind::AuthenticationOff, "send requests without a token"),
     (EtcdError::PermissionDenied, Kind::PermissionDenied, "the user needs a role with permission for these keys"),
     (EtcdError::LeaseNotFound, Kind::LeaseNotFound, NEW_LEASE),
-    (EtcdError::LockExpired, Kind::LeaseNotFound, NEW_LEASE),
     (EtcdError::Compacted, Kind::Compacted, "read the current revision, and begin a list at its first page"),
     (EtcdError::FutureRevision, Kind::FutureRevision, "read an earlier revision"),
     (EtcdError::RequestTooLarge, Kind::TooLarge, SMALLER),
@@ -100,11 +101,11 @@ const OF_ETCD: [(EtcdError, Kind, &str); 19] = [
 pub(crate) struct Failure {
     pub(super) kind: Kind,
     message: String,
+    /// More fields of the JSON body, each after a comma.
+    fields: String,
     outcome: Outcome,
     /// The revision at which a key was missing, a condition was false, or a transaction has run.
     revision: Option<Revision>,
-    /// The place of the first false condition of a transaction.
-    condition: Option<usize>,
 }
 
 impl Failure {
@@ -113,9 +114,9 @@ impl Failure {
         Failure {
             kind,
             message: message.into(),
+            fields: String::new(),
             outcome: Outcome::NotApplied,
             revision: None,
-            condition: None,
         }
     }
 
@@ -134,13 +135,6 @@ impl Failure {
         }
     }
 
-    pub(super) fn of_condition(self, at: usize) -> Failure {
-        Failure {
-            condition: Some(at),
-            ..self
-        }
-    }
-
     /// The same failure with another kind and text. Its outcome stays.
     pub(super) fn reworded(self, kind: Kind, message: String) -> Failure {
         Failure {
@@ -152,6 +146,12 @@ impl Failure {
 
     pub(super) fn with_outcome(self, outcome: Outcome) -> Failure {
         Failure { outcome, ..self }
+    }
+
+    /// Adds a field to the body. `value` is JSON.
+    pub(super) fn with_field(mut self, name: &str, value: impl Display) -> Failure {
+        self.fields += &format!(r#","{name}":{value}"#);
+        self
     }
 
     /// For the failure of a step that comes before the request's write.
@@ -172,9 +172,10 @@ impl Failure {
             true => format!(r#","outcome":"{}""#, self.outcome.as_str()),
             false => String::new(),
         };
-        let condition = self.condition.map(|at| format!(r#","condition":{at}"#));
-        let condition = condition.unwrap_or_default();
-        format!(r#"{{"code":"{code}","message":"{message}"{outcome}{condition}}}"#)
+        format!(
+            r#"{{"code":"{code}","message":"{message}"{outcome}{}}}"#,
+            self.fields
+        )
     }
 
     pub(super) fn into_response(self, is_write: bool) -> Response<Body> {

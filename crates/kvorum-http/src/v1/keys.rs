@@ -196,17 +196,8 @@ pub(super) fn empty_key() -> Failure {
     Failure::invalid("the key is empty; check that its variable is set")
 }
 
-/// The key is in the path, or in the parameter `key`, which proxies do not rewrite.
 fn key_of(call: &Call<'_>) -> Result<Bytes, Failure> {
-    let key = match call.query.bytes("key") {
-        Some(_) if !call.name.is_empty() => {
-            return Err(Failure::invalid(
-                "both the path and the parameter `key` name a key; remove one",
-            ));
-        }
-        Some(key) => key,
-        None => call.name.clone(),
-    };
+    let key = call.path_or_parameter("key")?;
     if key.is_empty() { Err(empty_key()) } else { Ok(key) }
 }
 

@@ -1,227 +1,167 @@
-//! Takes and releases the locks of etcd's Lock service, which `kvorum lock` and etcd's client libraries use too.
-//!
-//! The time to wait is no deadline for that call. A request gives up only after it has read that another caller holds the lock,
-//! so a slow disk never makes a free lock look held. It reports "not applied" only after it has read that its key has left the queue.
+//! Takes, inspects and releases the [locks](kvorum_api::locks) that `kvorum lock`, `kvorum elect` and etcd's clients use too.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use bytes::Bytes;
+use http::StatusCode;
 use kvorum_api::context::Context;
-use kvorum_api::member::MemberApi;
-use kvorum_api::member::access::admission::Admission;
-use kvorum_api::replica::need::Need;
-use kvorum_model::{KeyRange, KeyValue, RangeRequest, Revision, SortOrder, SortTarget};
-use kvorum_proto::Outcome;
-use kvorum_proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
-use tonic::metadata::MetadataValue;
+use kvorum_api::grpc::patience::Patience;
+use kvorum_api::locks::{Bid, Freshness, LockName, NotAcquired, Obstacle, Queue};
+use kvorum_api::rpc;
+use kvorum_model::{Command, DeleteRangeRequest, KeyRange, Reply};
+use serde_json::json;
 
-use super::call::{Call, read};
-use super::keys::with_revision;
+use super::call::{Call, Written};
 use super::leases::LeaseId;
-use super::{Answer, Failure, Kind, json};
-use crate::answers::in_json_text;
+use super::{Answer, Failure, Kind, REVISION, json};
+use crate::answers::{holding, in_json_text, json_response};
 
-/// Interval at which a request reads the queue after its time to wait has passed.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// How long a request that has given up waits for the deletion of its key.
-const WITHDRAWAL_PATIENCE: Duration = Duration::from_secs(2);
-
-/// One caller's place in the queue of a lock.
-struct Place {
-    lease: LeaseId,
-    /// The keys of all contenders.
-    queue: KeyRange,
-    key: Bytes,
-}
-
-impl Place {
-    fn of(call: &Call<'_>) -> Result<Place, Failure> {
-        if call.name.is_empty() {
-            return Err(Failure::invalid(
-                "the name of the lock is empty; check that its variable is set",
-            ));
-        }
-        let lease = LeaseId::in_query(&call.query)?.ok_or_else(|| {
-            Failure::invalid("`lease` is missing; get one from POST /v1/leases, and add ?lease=ID")
-        })?;
-        let prefix = [&call.name[..], b"/"].concat();
-        // etcd's clients name the key after the lease, as Go prints a signed number.
-        let sign = if lease.0 < 0 { "-" } else { "" };
-        let suffix = format!("{sign}{:x}", lease.0.unsigned_abs());
-        Ok(Place {
-            lease,
-            queue: KeyRange::prefix(&prefix),
-            key: [&prefix, suffix.as_bytes()].concat().into(),
-        })
-    }
-}
-
-pub(super) async fn take(call: &Call<'_>) -> Answer {
-    let place = Place::of(call)?;
-    let wait = call.query.duration("wait")?.unwrap_or_default();
-    let contender = Contender::admit(call, place, wait)
-        .await
-        .map_err(Failure::not_applied)?;
-
+pub(super) async fn take(call: &Call<'_>, value: Bytes) -> Answer {
+    let (name, LeaseId(lease)) = (name_of(call)?, lease_of(call)?);
+    let key = name.key_of(lease);
+    let bid = Bid {
+        lease,
+        value: Some(value).filter(|value| !value.is_empty()),
+        wait: Some(call.query.duration("wait")?.unwrap_or_default()),
+    };
     // Without a leader, the request must fail rather than outlast its time to wait.
-    let mut caller = call.caller();
-    caller
-        .metadata
-        .insert("hasleader", MetadataValue::from_static("true"));
-    let request = LockRequest {
-        name: call.name.clone(),
-        lease: contender.place.lease.0,
-    };
-    // The service takes the caller's key out of the queue when its call is dropped.
-    let locked: LockResponse = tokio::select! {
-        biased;
-        locked = caller.unary(call.services, "/v3lockpb.Lock/Lock", request) => match locked {
-            Ok(locked) => locked,
-            Err(status) => return Err(contender.explain(status.into()).await),
-        },
-        obstacle = contender.give_up(wait) => return Err(contender.confirm_withdrawal(obstacle).await),
+    let context = Context {
+        require_leader: true,
+        ..call.context.clone()
     };
 
-    let revision = locked.header.unwrap_or_default().revision;
-    let own = contender.own_key(revision).await.map_err(in_doubt)?;
-    let token = own.ok_or_else(Failure::lease_not_found)?.create_revision;
-    let key: String = json::field("key", &contender.place.key).collect();
+    let counted = call.api.metrics.begin_call(rpc!("Lock/Lock"));
+    let acquired = match enter(call, &context, name).await {
+        Ok(queue) => Box::pin(queue.acquire(bid)).await,
+        Err(obstacle) => Err(obstacle.not_applied()),
+    };
+    let acquired = match acquired {
+        Ok(acquired) => counted.end(Ok(acquired))?,
+        Err(NotAcquired { obstacle, outcome }) => {
+            let failure = match obstacle {
+                Obstacle::Step(status) | Obstacle::Interrupted(status) => counted.fail(status).into(),
+                // These count as canceled, like the call of a gRPC client that stops waiting.
+                _ if matches!(call.api.lease_has_other_keys(lease, &key).await, Ok(None)) => {
+                    Failure::lease_not_found()
+                }
+                obstacle => Failure::from(obstacle),
+            };
+            return Err(failure.with_outcome(outcome));
+        }
+    };
+
+    let key: String = json::field("key", &key).collect();
     Ok(in_json_text(format!(
-        r#"{{{key},"token":{token},"revision":{revision}}}"#
+        r#"{{{key},"token":{},"revision":{}}}"#,
+        acquired.place.create_revision, acquired.revision
     )))
 }
 
-pub(super) async fn release(call: &Call<'_>) -> Answer {
-    let request = UnlockRequest {
-        key: Place::of(call)?.key,
+pub(super) async fn inspect(call: &Call<'_>) -> Answer {
+    let name = name_of(call)?;
+    let freshness = match call.context.local {
+        true => Freshness::Since(0),
+        false => Freshness::Current,
     };
-    let unlocked: UnlockResponse = call.grpc("/v3lockpb.Lock/Unlock", request).await?;
-    Ok(with_revision(unlocked.header.unwrap_or_default().revision))
-}
-
-/// For a failure after which the caller's key may be in the queue.
-fn in_doubt(failure: Failure) -> Failure {
-    failure.with_outcome(Outcome::Unknown)
-}
-
-/// Reads the queue for a request, which may wait for longer than its token lives.
-struct Contender<'a> {
-    api: &'a MemberApi,
-    admission: Admission,
-    place: Place,
-}
-
-impl<'a> Contender<'a> {
-    /// Refuses a request that cannot succeed, so that it need not join the queue.
-    async fn admit(call: &Call<'a>, place: Place, wait: Duration) -> Result<Contender<'a>, Failure> {
-        let api = call.api;
-        api.handle.require(Need::STATE, call.context.deadline).await?;
-        let contender = Contender {
-            api,
-            admission: api.admit(&call.context, place.queue.clone()).await?,
-            place,
-        };
-        if wait.is_zero()
-            && let Some(obstacle) = contender.obstacle().await?
-        {
-            return Err(obstacle);
+    let read = async {
+        let queue = enter(call, &call.context, name).await?;
+        queue.within(async { Ok(queue.holder(freshness).await?) }).await
+    };
+    let counted = call.api.metrics.begin_call(rpc!("Election/Leader"));
+    let holder = match Box::pin(read).await {
+        Ok(holder) => counted.end(Ok(holder))?,
+        Err(Obstacle::Step(status) | Obstacle::Interrupted(status)) => {
+            return Err(counted.fail(status).into());
         }
-        Ok(contender)
-    }
+        Err(obstacle) => return Err(obstacle.into()),
+    };
+    let Some(record) = &holder.record else {
+        return Err(Failure::new(Kind::NotFound, "nobody holds the lock").at(holder.revision));
+    };
 
-    /// Returns as soon as `wait` has passed and the caller cannot get the lock.
-    async fn give_up(&self, wait: Duration) -> Failure {
-        tokio::time::sleep(wait).await;
-        let deadline = self.api.handle.deadline(None);
-        let look = async {
-            loop {
-                tokio::time::sleep(POLL_INTERVAL).await;
-                let Some(obstacle) = self.obstacle().await? else {
-                    continue;
-                };
-                // While the caller's key is still being written, its absence would prove nothing about its withdrawal.
-                if obstacle.kind == Kind::LeaseNotFound || self.own_key(0).await?.is_some() {
-                    return Ok(obstacle);
-                }
-                if Instant::now() >= deadline {
-                    return Err(obstacle);
-                }
+    let mut body = String::from("{");
+    body.extend(json::field("key", &record.key));
+    body += ",";
+    body.extend(json::field("value", &record.value));
+    if record.lease != 0 {
+        body += &format!(r#","lease":"{}""#, LeaseId(record.lease));
+    }
+    body += &format!(
+        r#","token":{},"waiters":{},"revision":{}}}"#,
+        record.create_revision, holder.waiters, holder.revision
+    );
+    let mut response = in_json_text(body);
+    response.headers_mut().insert(REVISION, holder.revision.into());
+    Ok(holding(response, holder.held))
+}
+
+pub(super) async fn release(call: &Call<'_>) -> Answer {
+    let (name, LeaseId(lease)) = (name_of(call)?, lease_of(call)?);
+    let key = name.key_of(lease);
+    let was_oldest = Box::pin(is_oldest(call, name, &key)).await;
+
+    let command = Command::DeleteRange(DeleteRangeRequest {
+        range: KeyRange::point(key),
+        prev_kv: false,
+    });
+    let Written { revision, reply } = call.write(rpc!("Lock/Unlock"), command).await?;
+    let held = match reply {
+        Reply::DeleteRange(delete) if delete.deleted > 0 => was_oldest,
+        _ => Some(false),
+    };
+    let mut body = json!({ "revision": revision });
+    if let Some(held) = held {
+        body["held"] = held.into();
+    }
+    Ok(json_response(StatusCode::OK, &body))
+}
+
+/// `None` if the queue cannot be read. That must not keep a caller from releasing its lock, so half of the time is left for that.
+async fn is_oldest(call: &Call<'_>, name: LockName, key: &Bytes) -> Option<bool> {
+    let read = async {
+        let queue = enter(call, &call.context, name).await.ok()?;
+        Some(queue.oldest().await.ok()?.is_some_and(|oldest| oldest.key == key))
+    };
+    let time_left = call.context.deadline.saturating_duration_since(Instant::now());
+    tokio::time::timeout(time_left / 2, read).await.ok()?
+}
+
+async fn enter(call: &Call<'_>, context: &Context, name: LockName) -> Result<Queue, Obstacle> {
+    Queue::enter(call.api, context, Patience::of_headers(&call.head.headers), name).await
+}
+
+fn name_of(call: &Call<'_>) -> Result<LockName, Failure> {
+    match call.path_or_parameter("name")? {
+        name if name.is_empty() => Err(Failure::invalid(
+            "the name of the lock is empty; check that its variable is set",
+        )),
+        name => Ok(LockName::new(&name)),
+    }
+}
+
+fn lease_of(call: &Call<'_>) -> Result<LeaseId, Failure> {
+    LeaseId::in_query(&call.query)?.ok_or_else(|| {
+        Failure::invalid("`lease` is missing; get one from POST /v1/leases, and add ?lease=ID")
+    })
+}
+
+impl From<Obstacle> for Failure {
+    fn from(obstacle: Obstacle) -> Failure {
+        match obstacle {
+            Obstacle::Step(status) | Obstacle::Interrupted(status) => status.into(),
+            Obstacle::KeyDeleted => Failure::new(
+                Kind::Unavailable,
+                "another request has deleted the caller's key from the queue of the lock; try again",
+            ),
+            Obstacle::Held(holder) => {
+                let text = format!(
+                    "the lock is held by the key {}; try again, or wait longer with ?wait=30s",
+                    String::from_utf8_lossy(&holder.key)
+                );
+                let key: String = json::field("key", &holder.key).collect();
+                let holder = format!(r#"{{{key},"token":{}}}"#, holder.create_revision);
+                Failure::new(Kind::LockHeld, text).with_field("holder", holder)
             }
-        };
-        look.await.unwrap_or_else(in_doubt)
-    }
-
-    /// A key that stays in the queue would get the lock later, for a caller that has no reason to release it.
-    async fn confirm_withdrawal(&self, obstacle: Failure) -> Failure {
-        let is_withdrawn = async {
-            loop {
-                match self.own_key(0).await {
-                    Ok(Some(_)) => tokio::time::sleep(POLL_INTERVAL / 5).await,
-                    found => return found.is_ok(),
-                }
-            }
-        };
-        match tokio::time::timeout(WITHDRAWAL_PATIENCE, is_withdrawn).await {
-            Ok(true) => obstacle,
-            _ => in_doubt(obstacle),
         }
-    }
-
-    /// The service reports each loss of the caller's key as the end of its lease.
-    async fn explain(&self, failure: Failure) -> Failure {
-        if failure.kind == Kind::LeaseNotFound && self.has_lease().await.unwrap_or(false) {
-            let text = "another request has deleted the caller's key from the queue of the lock; try again";
-            return Failure::new(Kind::Unavailable, text);
-        }
-        failure
-    }
-
-    /// Why the caller cannot get the lock now.
-    async fn obstacle(&self) -> Result<Option<Failure>, Failure> {
-        let oldest = RangeRequest {
-            range: self.place.queue.clone(),
-            limit: 1,
-            sort_order: SortOrder::Ascend,
-            sort_target: SortTarget::Create,
-            ..RangeRequest::default()
-        };
-        let Some(holder) = self.first_of(oldest).await?.filter(|kv| kv.key != self.place.key) else {
-            return Ok(None);
-        };
-        if !self.has_lease().await? {
-            return Ok(Some(Failure::lease_not_found()));
-        }
-        let text = format!(
-            "the lock is held by the key {}; try again, or wait longer with ?wait=30s",
-            String::from_utf8_lossy(&holder.key)
-        );
-        Ok(Some(Failure::new(Kind::LockHeld, text)))
-    }
-
-    async fn has_lease(&self) -> Result<bool, Failure> {
-        let Place { lease, key, .. } = &self.place;
-        Ok(self.api.lease_has_other_keys(lease.0, key).await?.is_some())
-    }
-
-    /// The caller's key at a revision that this member has applied; 0 means now.
-    async fn own_key(&self, revision: Revision) -> Result<Option<KeyValue>, Failure> {
-        let request = RangeRequest {
-            range: KeyRange::point(self.place.key.clone()),
-            revision,
-            ..RangeRequest::default()
-        };
-        self.first_of(request).await
-    }
-
-    async fn first_of(&self, request: RangeRequest) -> Result<Option<KeyValue>, Failure> {
-        let context = Context {
-            local: request.revision > 0,
-            ..self.admission.next_step(self.api)?
-        };
-        let request = RangeRequest {
-            keys_only: true,
-            ..request
-        };
-        Ok(read(self.api, &context, request).await?.seen.answer.kvs.pop())
     }
 }

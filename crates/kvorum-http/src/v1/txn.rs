@@ -52,7 +52,7 @@ async fn refusal(call: &Call<'_>, conditions: &[Compare], revision: Revision) ->
         Some(at) => {
             let key = String::from_utf8_lossy(&conditions[at].range.key);
             let text = format!("the condition `if[{at}]` on the key `{key}` is false; read the key again");
-            Failure::new(Kind::ConditionFailed, text).of_condition(at)
+            Failure::new(Kind::ConditionFailed, text).with_field("condition", at)
         }
         None => {
             let text = "a condition of the transaction is false; read its keys again";

@@ -164,6 +164,10 @@ pub fn rest_routes() -> Vec<(&'static str, &'static str, May, &'static str, &'st
             "/v1/locks/own/q?lease=1f",
             "",
         ),
+        ("GET", "/v1/locks/{name}", OfKey, "/v1/locks/own/q", ""),
+        ("GET", "/v1/locks", OfKey, "/v1/locks?name=own/q", ""),
+        ("POST", "/v1/locks", OfKey, "/v1/locks?name=own/q&lease=1f", "v"),
+        ("DELETE", "/v1/locks", OfKey, "/v1/locks?name=own/q&lease=1f", ""),
         ("POST", "/v1/login", All, "/v1/login", login),
         // This server is below feature level 11, so the tokens outlast the request.
         ("POST", "/v1/logout", Known, "/v1/logout", ""),

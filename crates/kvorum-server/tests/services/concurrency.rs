@@ -9,13 +9,17 @@ use kvorum_proto::v3electionpb::{
 };
 use kvorum_proto::v3lockpb::lock_client::LockClient;
 use kvorum_proto::v3lockpb::{LockRequest, UnlockRequest};
+use kvorum_proto::{OUTCOME, Outcome};
+use serde_json::json;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
 use crate::etcd_kv::{client, put};
-use crate::replica::Server;
+use crate::replica::{Server, Trouble};
+use crate::rest::get;
+use crate::v1::{call, done};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
@@ -75,6 +79,10 @@ async fn queue(server: &Server) -> Vec<String> {
 fn check<T: std::fmt::Debug>(result: Result<Response<T>, Status>, code: Code, text: &str) {
     let status = result.unwrap_err();
     assert_eq!((status.code(), status.message()), (code, text));
+}
+
+fn outcome<T: std::fmt::Debug>(result: &Result<T, Status>) -> Option<Outcome> {
+    Outcome::of(result.as_ref().unwrap_err())
 }
 
 /// Once, locks and grants numbered their leases alike: after four locks, grants were refused.
@@ -304,12 +312,156 @@ async fn a_member_that_stops_lets_its_callers_go() {
     tokio::task::spawn_blocking(move || http.drain(PATIENCE))
         .await
         .unwrap();
-    check(
-        second.await.unwrap(),
-        Code::Unavailable,
-        "etcdserver: server stopped",
-    );
+    let stopped = second.await.unwrap();
+    assert_eq!(outcome(&stopped), Some(Outcome::NotApplied));
+    check(stopped, Code::Unavailable, "etcdserver: server stopped");
     assert_eq!(server.handle.state().facts().keys, 1, "its place is given up");
+}
+
+#[tokio::test]
+async fn wait_ends_with_its_lease_or_key_although_the_lock_stays_held() {
+    let server = Server::start();
+    let (mut locks, mut elections) = (locks(&server).await, elections(&server).await);
+    for lease in 1..=5 {
+        grant(&server, lease).await;
+    }
+    locks.lock(lock(1)).await.unwrap();
+    let take_away = async {
+        eventually("all wait", async || queue(&server).await.len() == 5).await;
+        for path in ["leases/2", "keys/l/3", "leases/4", "keys/l/5"] {
+            done(&server, &format!("DELETE /v1/{path}"), "").await;
+        }
+    };
+    let all = async {
+        tokio::join!(
+            locks.lock(lock(2)),
+            elections.campaign(campaign(3, "v")),
+            call(&server, "POST /v1/locks/l?lease=4&wait=1h", "", ""),
+            call(&server, "POST /v1/locks/l?lease=5&wait=1h", "", ""),
+            take_away,
+        )
+    };
+    let (locked, elected, revoked, deleted, ()) = tokio::time::timeout(PATIENCE, all).await.unwrap();
+
+    assert_eq!(
+        [outcome(&locked), outcome(&elected)],
+        [Some(Outcome::NotApplied); 2]
+    );
+    check(locked, Code::Unknown, "mutex: session is expired");
+    check(elected, Code::Unknown, "election: session is expired");
+    for (answer, status) in [(revoked, 404), (deleted, 503)] {
+        assert_eq!(
+            (answer.status, answer.header(OUTCOME)),
+            (status, Some("not-applied"))
+        );
+    }
+    assert_eq!(queue(&server).await, ["l/1"]);
+}
+
+/// Requests for the lock `l` with the leases 2 to 4: at the gateway, which calls the two gRPC services, and at `/v1`.
+async fn outcomes_over_http(server: &Server, headers: &str) -> [Option<String>; 3] {
+    let answers = tokio::join!(
+        call(
+            server,
+            "POST /v3/lock/lock",
+            headers,
+            r#"{"name":"bA==","lease":2}"#
+        ),
+        call(
+            server,
+            "POST /v3/election/campaign",
+            headers,
+            r#"{"name":"bA==","lease":3}"#
+        ),
+        call(server, "POST /v1/locks/l?lease=4&wait=1h", headers, ""),
+    );
+    [answers.0, answers.1, answers.2].map(|answer| answer.header(OUTCOME).map(str::to_owned))
+}
+
+#[tokio::test]
+async fn waiter_that_loses_the_leader_does_not_claim_that_its_key_is_gone() {
+    let server = Server::start();
+    for lease in 1..=4 {
+        grant(&server, lease).await;
+    }
+    locks(&server).await.lock(lock(1)).await.unwrap();
+    let cut_off = async {
+        eventually("all wait", async || queue(&server).await.len() == 4).await;
+        server.set(|replica| replica.writes = Some(Trouble::Forgotten));
+        server.publish(|status| status.leader = 0);
+    };
+    let (outcomes, ()) = tokio::join!(outcomes_over_http(&server, "hasleader: true\r\n"), cut_off);
+    assert_eq!(outcomes.each_ref().map(Option::as_deref), [Some("unknown"); 3]);
+    assert_eq!(server.handle.state().facts().keys, 4);
+}
+
+#[tokio::test]
+async fn request_whose_deadline_passes_during_its_write_has_an_unknown_outcome() {
+    let server = Server::start();
+    server.set(|replica| replica.writes = Some(Trouble::Forgotten));
+    let outcomes = outcomes_over_http(&server, "grpc-timeout: 2S\r\n").await;
+    assert_eq!(outcomes.each_ref().map(Option::as_deref), [Some("unknown"); 3]);
+}
+
+#[tokio::test]
+async fn all_waiters_of_a_member_share_one_watch_which_ends_after_them() {
+    let server = Server::start();
+    let has_watchers = async |count: usize| {
+        let line = format!("\netcd_debugging_mvcc_watcher_total {count}\n");
+        get(&server, "/metrics").await.body.contains(&line)
+    };
+    let mut locks = locks(&server).await;
+    let (turns, _taken) = mpsc::unbounded_channel();
+    for lease in 1..=10 {
+        grant(&server, lease).await;
+    }
+    locks.lock(lock(1)).await.unwrap();
+    let waiters = Vec::from_iter((2..=10).map(|lease| wait_for(locks.clone(), lease, turns.clone())));
+    eventually("all wait", async || queue(&server).await.len() == 10).await;
+    eventually("one watch is open", async || has_watchers(1).await).await;
+
+    waiters.iter().for_each(JoinHandle::abort);
+    eventually("the watch has ended", async || {
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        has_watchers(0).await
+    })
+    .await;
+}
+
+/// A member keeps only the oldest 4,096 keys of a queue in memory.
+#[tokio::test]
+async fn waiter_behind_thousands_of_keys_waits_for_all_of_them() {
+    let server = Server::start();
+    let mut kv = client(&server).await;
+    for batch in 0..42 {
+        let put = |n| pb::RequestOp {
+            request: Some(pb::request_op::Request::RequestPut(put(
+                format!("l/x{batch:02}/{n:02}"),
+                "",
+            ))),
+        };
+        let txn = pb::TxnRequest {
+            success: (0..100).map(put).collect(),
+            ..Default::default()
+        };
+        kv.txn(txn).await.unwrap();
+    }
+    grant(&server, 1).await;
+    let (turns, mut taken) = mpsc::unbounded_channel();
+    wait_for(locks(&server).await, 1, turns);
+    let holder = async || done(&server, "GET /v1/locks?name=l", "").await;
+    eventually("it waits", async || holder().await["waiters"] == 4200).await;
+
+    let up_to = |end: &'static str| pb::DeleteRangeRequest {
+        key: "l/x".into(),
+        range_end: end.into(),
+        ..Default::default()
+    };
+    kv.delete_range(up_to("l/x41/99")).await.unwrap();
+    assert_eq!(holder().await["key"], "l/x41/99");
+    assert!(taken.try_recv().is_err(), "two hold the lock");
+    kv.delete_range(up_to("l/y")).await.unwrap();
+    assert_eq!(tokio::time::timeout(PATIENCE, taken.recv()).await, Ok(Some(1)));
 }
 
 fn campaign(lease: i64, value: &'static str) -> CampaignRequest {
@@ -421,6 +573,54 @@ async fn leaders_campaign_proclaim_and_resign() {
         elections.campaign(campaign(9, "x")).await,
         Code::Unknown,
         "etcdserver: requested lease not found",
+    );
+}
+
+#[tokio::test]
+async fn lock_over_http_is_an_election_of_etcds_clients() {
+    let server = Server::start();
+    let mut elections = elections(&server).await;
+    for lease in 1..=3 {
+        grant(&server, lease).await;
+    }
+    let holder = async || call(&server, "GET /v1/locks?name=l", "", "").await;
+    let release = async |lease| done(&server, &format!("DELETE /v1/locks?name=l&lease={lease}"), "").await;
+    assert_eq!(holder().await.json()["code"], "not-found");
+
+    // A repetition changes the value only if it has one.
+    for (body, value) in [("old", "old"), ("host-a", "host-a"), ("", "host-a")] {
+        assert_eq!(
+            done(&server, "POST /v1/locks?name=l&lease=1", body).await["token"],
+            2
+        );
+        let leader = elections.leader(of_election()).await.unwrap().into_inner();
+        assert_eq!(said(&leader).1, value);
+    }
+    let refused = call(&server, "POST /v1/locks?name=l&lease=3", "", "host-c").await;
+    assert_eq!(refused.status, 409);
+    assert_eq!(refused.json()["holder"], json!({ "key": "l/1", "token": 2 }));
+
+    let second = tokio::spawn(async move { elections.campaign(campaign(2, "host-b")).await });
+    eventually("the second waits", async || queue(&server).await.len() == 2).await;
+    let expected = json!({
+        "key": "l/1", "value": "host-a", "lease": "0000000000000001", "token": 2, "waiters": 1, "revision": 5,
+    });
+    assert_eq!(holder().await.json(), expected);
+
+    let leave = async {
+        eventually("the third waits", async || queue(&server).await.len() == 3).await;
+        release(3).await
+    };
+    let (_, left) = tokio::join!(call(&server, "POST /v1/locks/l?lease=3&wait=1h", "", ""), leave);
+    assert_eq!(left["held"], false, "it only waited");
+    for held in [true, false] {
+        assert_eq!(release(1).await, json!({ "revision": 8, "held": held }));
+    }
+    second.await.unwrap().unwrap();
+    let next = holder().await.json();
+    assert_eq!(
+        (&next["value"], &next["token"], &next["waiters"]),
+        (&json!("host-b"), &json!(5), &json!(0))
     );
 }
 

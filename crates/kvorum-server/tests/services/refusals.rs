@@ -347,6 +347,28 @@ async fn refused_put_with_a_ttl_leaves_no_lease() {
 }
 
 #[tokio::test]
+async fn refused_lock_or_election_request_without_a_lease_gets_none() {
+    for obstacle in [Obstacle::SoftQuota, Obstacle::LongKey, Obstacle::NoPermission] {
+        let scene = Scene::with(obstacle).await;
+        let name = BASE64.encode(&scene.key);
+        for (path, body) in [
+            ("/v3/lock/lock", json!({ "name": name })),
+            ("/v3/election/campaign", json!({ "name": name })),
+            ("/v3/election/proclaim", json!({ "leader": { "key": name } })),
+        ] {
+            let told = scene.http("POST", path, body).await;
+            assert_eq!(
+                told.outcome.as_deref(),
+                Some("not-applied"),
+                "{obstacle:?} at {path}: {told:?}"
+            );
+        }
+        let leases = scene.server.handle.state().leases().unwrap().answer;
+        assert_eq!(leases.len(), 0, "{obstacle:?}");
+    }
+}
+
+#[tokio::test]
 async fn each_refusal_of_a_read_has_its_reason_in_each_transport() {
     for (obstacle, statuses, words) in READS {
         let scene = Scene::with(obstacle).await;

@@ -15,6 +15,7 @@ use kvorum_proto::Reason;
 use tonic::{Code, Status};
 
 use super::answers::Answer;
+use super::mirror::Mirrors;
 pub use crate::blocking::blocking;
 use crate::errors::RequestError;
 use crate::fair::FairQueue;
@@ -63,6 +64,7 @@ pub struct Reads {
     pub(super) new_lists: FairQueue,
     pub(super) renewal_threads: FairQueue,
     pub(in crate::member) large_revocations: FairQueue,
+    pub(super) mirrors: Mirrors,
 }
 
 /// An answer with its memory reservation.
@@ -94,6 +96,7 @@ impl Reads {
             new_lists: FairQueue::new(NEW_LISTS_PER_THREAD * threads),
             renewal_threads: FairQueue::new(RENEWAL_THREADS),
             large_revocations: FairQueue::new(1),
+            mirrors: Mirrors::default(),
         }
     }
 
@@ -355,7 +358,7 @@ pub fn state_status(error: StateError) -> Status {
 pub(super) fn keys_to_read(state: &dyn LocalState, request: &RangeRequest) -> u64 {
     match state.records_of(request) {
         Some(keys) => keys,
-        // The waiter of a lock looks for its predecessor. Its queue is usually short, however large the store is.
+        // A lock of etcd's client libraries looks for its predecessor. Its queue is usually short, however large the store is.
         None if request.limit == 1 && request.sort_target == SortTarget::Create => {
             state.facts().keys.min(SHORT_WALK_KEYS)
         }
