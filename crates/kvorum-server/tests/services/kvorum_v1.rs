@@ -1,3 +1,7 @@
+use std::sync::Arc;
+
+use kvorum_model::{AuthCommand, Caller, Command, LogEntry, Origin};
+use kvorum_mvcc::FEATURE_LEVEL;
 use kvorum_proto::Outcome;
 use kvorum_proto::etcdserverpb::cluster_client::ClusterClient;
 use kvorum_proto::etcdserverpb::kv_client::KvClient;
@@ -8,13 +12,16 @@ use kvorum_proto::grpc_health::v1::HealthCheckRequest;
 use kvorum_proto::grpc_health::v1::health_check_response::ServingStatus;
 use kvorum_proto::grpc_health::v1::health_client::HealthClient;
 use kvorum_proto::kvorum::v1::kvorum_client::KvorumClient;
+use kvorum_proto::kvorum::v1::settings_client::SettingsClient;
 use kvorum_proto::kvorum::v1::{self as pb};
 use kvorum_replica::{AdminError, ReadFailure};
 use tonic::Code;
 use tonic::transport::Channel;
 
+use crate::access::turn_on;
 use crate::etcd_kv::put;
-use crate::replica::{CLUSTER, MEMBER, OTHER, Server, Trouble, wait_until};
+use crate::join_tokens::upgraded_with;
+use crate::replica::{CLUSTER, MEMBER, OTHER, Server, Setting, Trouble, wait_until};
 
 async fn client(server: &Server) -> KvorumClient<Channel> {
     KvorumClient::new(server.channel().await).max_decoding_message_size(usize::MAX)
@@ -429,4 +436,51 @@ async fn health_watchers_hear_of_the_end() {
     assert!(changes.message().await.unwrap().is_none());
     drop(health);
     draining.await.unwrap();
+}
+
+#[tokio::test]
+async fn change_of_two_settings_that_fails_after_the_first_has_an_unknown_outcome() {
+    let (server, _) = upgraded_with(Setting::default()).await;
+    server.publish(|status| Arc::make_mut(&mut status.cluster).feature_level = FEATURE_LEVEL);
+    turn_on(&server).await;
+    let by_root = |command| LogEntry {
+        time_ms: 1,
+        origin: Origin::default(),
+        once: None,
+        caller: Some(Caller {
+            user: "root".to_owned(),
+            auth_revision: Caller::INTERNAL_REVISION,
+        }),
+        command: Command::Auth(command),
+    };
+    // Authentication is off when the request is checked, and on again before its second write.
+    server.set(|replica| {
+        replica.ahead_of_reads = [vec![by_root(AuthCommand::Disable)]].into();
+        replica.ahead = [vec![], vec![by_root(AuthCommand::Enable)]].into();
+    });
+    server
+        .handle
+        .read_barrier(server.handle.deadline(None))
+        .await
+        .unwrap();
+
+    let before = server.handle.state().cluster().settings;
+    let request = pb::SetSettingsRequest {
+        settings: Some(pb::SharedSettings {
+            key_bytes_max: Some(before.key_bytes_max + 1),
+            history_ms: Some(before.history_ms + 1),
+        }),
+        shortens_history_ms: Some(before.history_ms),
+        quotas: None,
+    };
+    let failure = SettingsClient::new(server.channel().await)
+        .set(request)
+        .await
+        .unwrap_err();
+    assert_eq!(Outcome::of(&failure), Some(Outcome::Unknown), "{failure}");
+    let after = server.handle.state().cluster().settings;
+    assert_eq!(
+        (after.key_bytes_max, after.history_ms),
+        (before.key_bytes_max + 1, before.history_ms)
+    );
 }
