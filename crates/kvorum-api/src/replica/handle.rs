@@ -143,6 +143,8 @@ struct Shared {
     leaderless_since: watch::Sender<Option<Instant>>,
     /// [`ReplicaHandle::is_standby_or_site`] as of the last published status.
     standby_or_site: watch::Sender<bool>,
+    /// Notified when users, permissions or API tokens may have changed.
+    accounts: watch::Sender<()>,
     /// Whether this member is [`Readiness::Ready`].
     is_ready: AtomicBool,
     /// The highest `(index, term)` of all applied writes. Updated before those writes are answered, so that
@@ -178,6 +180,7 @@ pub fn replica_handle<X: Send + 'static>(
         standing: watch::Sender::new((node.readiness, node.is_stranded)),
         leaderless_since: watch::Sender::new((node.leader == 0).then(Instant::now)),
         standby_or_site: watch::Sender::new(false),
+        accounts: watch::Sender::new(()),
         is_ready: AtomicBool::new(node.readiness == Readiness::Ready),
         node: RwLock::new(Arc::new(node)),
         measurement: RwLock::new(Measurement {
@@ -237,9 +240,16 @@ impl ReplicaPort {
     /// Updates the login tokens after auth changes were applied. Must be called before the requests that made those
     /// changes are answered.
     pub fn note_auth(&self, changes: Vec<AuthChange>) {
-        if !changes.is_empty() {
-            self.0.tokens.note(changes);
+        if changes.is_empty() {
+            return;
         }
+        if changes
+            .iter()
+            .any(|change| matches!(change, AuthChange::PermissionsAfter(_)))
+        {
+            self.0.accounts.send_replace(());
+        }
+        self.0.tokens.note(changes);
     }
 
     /// Invalidates all simple tokens. Called after a snapshot is installed, because the snapshot may have deleted users
@@ -673,6 +683,11 @@ impl ReplicaHandle {
     pub async fn follow(&self, part: &[u8], deadline: Instant) -> Result<Applied, RequestError> {
         let command = Command::StandbyPart(part.to_vec().into());
         self.write(command, None, None, deadline).await
+    }
+
+    /// Notifies of each later change of users, permissions or API tokens.
+    pub(crate) fn account_changes(&self) -> watch::Receiver<()> {
+        self.0.accounts.subscribe()
     }
 
     /// Whether this cluster copies another one, or has a role among sites.

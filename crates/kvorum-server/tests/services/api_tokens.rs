@@ -388,6 +388,21 @@ async fn expiry_ends_an_idle_stream_and_refuses_new_requests() {
 }
 
 #[tokio::test]
+async fn expiry_ends_a_wait_for_a_lock() {
+    let guarded = upgraded().await;
+    let root = login(&guarded, "root");
+    for id in [1, 2] {
+        apply(&guarded, Command::LeaseGrant { id, ttl_s: 600 }).await;
+    }
+    send(&guarded, &root, "POST /v1/locks/own/q?lease=1", "").await;
+    let token = create_as(&guarded, &root, "user", "ci", 1_000).await.unwrap();
+
+    let wait = send(&guarded, &token, "POST /v1/locks/own/q?lease=2&wait=1h", "");
+    let refused = tokio::time::timeout(Duration::from_secs(60), wait).await;
+    check_text(&refused.unwrap(), 401, "expired at 20");
+}
+
+#[tokio::test]
 async fn a_logout_ends_only_the_simple_token_of_its_request() {
     let guarded = upgraded().await;
     let (token, api_token) = (login(&guarded, "user"), create(&guarded, "user", "ci").await);
@@ -470,6 +485,7 @@ async fn a_401_says_how_to_authenticate_and_a_403_what_is_missing() {
             "",
             "read all keys with the prefix `q/`",
         ),
+        ("GET /v1/locks?name=q", "", "read all keys with the prefix `q/`"),
         ("PUT /v1/keys/own/a?lease=7", "", "access all keys of the lease"),
         ("DELETE /v1/leases/7", "", "access all keys of the lease"),
     ] {

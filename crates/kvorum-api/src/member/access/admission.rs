@@ -12,13 +12,11 @@ use kvorum_mvcc::AuthState;
 use kvorum_proto::status_of;
 use tonic::Status;
 
+use crate::activity::now_ms;
 use crate::audit::{RequestAudit, Subject};
-use crate::auth::api_tokens::has_ended;
+use crate::auth::api_tokens::{has_ended, valid};
 use crate::context::Context;
 use crate::member::MemberApi;
-
-/// Interval at which an idle call checks its user. Notifying the calls instead would add work to every applied batch.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The authenticated caller of a long call.
 #[derive(Clone)]
@@ -111,14 +109,25 @@ impl Admission {
             .try_for_each(|(range, access)| auth.check(Some(&caller), range, *access))
     }
 
-    /// Waits until [`Self::check`] fails, and returns its error.
+    /// Waits until [`Self::check`] fails, and returns its error. It does not poll, because thousands of calls may wait for long.
     pub async fn revoked(&self, api: &MemberApi) -> Status {
+        let mut changes = api.handle.account_changes();
         loop {
-            tokio::time::sleep(CHECK_INTERVAL).await;
+            // It is read first, so that a token cannot expire unnoticed between the two.
+            let time_left = self.time_left(&api.handle.state().auth());
             if let Err(status) = self.check(api) {
                 return status;
             }
+            _ = tokio::time::timeout(time_left, changes.changed()).await;
         }
+    }
+
+    /// The time until the caller's API token expires.
+    fn time_left(&self, auth: &AuthState) -> Duration {
+        let token = self.context.api_token().and_then(|hash| valid(auth, hash));
+        token.map_or(Duration::MAX, |token| {
+            Duration::from_millis(token.expires_ms.saturating_sub(now_ms()))
+        })
     }
 
     /// The audit record of the call.
