@@ -2,6 +2,7 @@
 --
 -- Each line of the file REQUESTS has a method, a path and a body, separated by tabs. Each response must have the status 200 and
 -- contain EXPECTED. The environment variable MEMBERS lists one HOST:PORT for each thread. The last line of the output is JSON.
+-- With the variable IDEMPOTENCY, each request gets a new Idempotency-Key that begins with its value, and may be refused for a full table.
 
 local threads = {}
 local next_member = os.getenv("MEMBERS"):gmatch("([^,]+):(%d+)")
@@ -14,6 +15,8 @@ end
 
 local requests = {}
 local expected
+local key_prefix = os.getenv("IDEMPOTENCY")
+local sent = 0
 wrong = 0
 
 function init(arguments)
@@ -26,10 +29,20 @@ function init(arguments)
 end
 
 function request()
-  return requests[math.random(#requests)]
+  local chosen = requests[math.random(#requests)]
+  if not key_prefix then
+    return chosen
+  end
+  sent = sent + 1
+  local line_end = chosen:find("\r\n", 1, true) + 1
+  local header = string.format("Idempotency-Key: %s-%03d-%015d\r\n", key_prefix, seed, sent)
+  return chosen:sub(1, line_end) .. header .. chosen:sub(line_end + 1)
 end
 
 function response(status, _, body)
+  if key_prefix and status == 503 and body:find("no-new-idempotency-keys", 1, true) then
+    return
+  end
   if status ~= 200 or not (body or ""):find(expected, 1, true) then
     wrong = wrong + 1
     if wrong == 1 then

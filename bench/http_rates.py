@@ -3,6 +3,7 @@
 import json
 import os
 import random
+import secrets
 import subprocess
 import sys
 from contextlib import closing
@@ -35,6 +36,8 @@ class Workload:
     requests: list[tuple[str, str, str]]
     # A part of each correct response.
     expected: str
+    # Whether each request has a new Idempotency-Key.
+    is_keyed: bool = False
 
 
 @dataclass(frozen=True)
@@ -89,6 +92,8 @@ def run_wrk(cluster: Cluster, load: Load, workload: Workload, seconds: int) -> R
     command += [f"--timeout={TIMEOUT_S}s", f"--script={SCRIPT}", f"http://{cluster.client(0)}"]
     command += ["--", str(requests), workload.expected]
     environment = os.environ | {"MEMBERS": cluster.endpoints()}
+    if workload.is_keyed:
+        environment["IDEMPOTENCY"] = secrets.token_hex(8)
 
     meter = Meter(cluster.pids())
     ran = subprocess.run(command, env=environment, capture_output=True, text=True, check=False, timeout=seconds + 60)
