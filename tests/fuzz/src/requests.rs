@@ -291,6 +291,7 @@ fn rest_examples() -> Vec<Vec<u8>> {
         "POST /v1/txn\n\n{\"if\":[{\"key\":\"a\",\"value\":\"\"},{\"key\":\"b\",\"exists\":true}],\"then\":[{\"get\":{\"key\":\"a\"}}]}",
         "PUT /v1/keys?key=a+%ff&ttl=1m30s\nif-match: \"2\"\n\nvalue",
         "POST /v1/txn\n\n{\"if\":[{\"key\":\"a\",\"exists\":true}],\"then\":[{\"put\":{\"key_b64\":\"/w==\",\"value\":\"\",\"lease\":\"1f\"}}]}",
+        "PUT /v1/keys/a?ttl=1m\nidempotency-key: \"k\"\nif-none-match: *\n\nvalue",
         "GET /v1/watch?prefix=a\nlast-event-id: 2-0-1-3-0",
         "POST /v1/locks/a?lease=1f&wait=10ms",
     ])

@@ -8,7 +8,7 @@ use kvorum_proto::site_claim::{EXPECTATION, Expectation, SiteClaim};
 use tonic::Status;
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 
-use crate::stored::apply;
+use crate::stored::{apply, keyed_put};
 use crate::{Target, texts};
 
 pub(crate) const TARGETS: &[Target] = &[
@@ -106,6 +106,7 @@ fn source() -> Machine {
         ..PutRequest::default()
     };
     commit(&mut machine, Command::Put(put));
+    apply(&mut machine, &keyed_put().encode());
     machine
 }
 
@@ -146,14 +147,19 @@ fn call(input: &[u8]) -> bool {
     true
 }
 
-/// A page without authors, and one with them.
+/// A page without authors, one with them, and a handover.
 fn pages() -> Vec<Vec<u8>> {
     let mut page = source().reader().view().answer(&WISH, FEATURE_LEVEL).unwrap();
     let plain = page.encode().to_vec();
     if let Progress::Changes(changes) = &mut page.progress {
         changes.authors = vec![(2, Author::User("alice".to_owned())), (3, Author::LeaseExpiry)];
     }
-    vec![plain, page.encode().to_vec()]
+    let wish = Wish {
+        handover_from: Some(Default::default()),
+        ..WISH
+    };
+    let handover = source().reader().view().answer(&wish, FEATURE_LEVEL).unwrap();
+    vec![plain, page.encode().to_vec(), handover.encode().to_vec()]
 }
 
 fn page(input: &[u8]) -> bool {
@@ -175,8 +181,10 @@ fn page(input: &[u8]) -> bool {
         Step::Site(SiteStep::Install(Provenance { card, unix_ms: 1 })),
     );
     step(&mut standby, Step::Site(SiteStep::Adopt(page.card)));
-    if let Progress::Changes(changes) = page.progress {
-        step(&mut standby, Step::Site(SiteStep::Copy(changes)));
+    match page.progress {
+        Progress::Changes(changes) => step(&mut standby, Step::Site(SiteStep::Copy(changes))),
+        Progress::Handover(handover) => step(&mut standby, Step::Site(SiteStep::Handover(handover))),
+        Progress::Gap | Progress::None => {}
     }
     force_and_reopen(standby);
     true

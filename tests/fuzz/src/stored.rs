@@ -130,10 +130,29 @@ pub(crate) fn entry_examples() -> Vec<Vec<u8>> {
             soft_quota_bytes: 4 << 30,
         })),
         Command::WallClock { unix_ms: 1 << 40 },
+        Command::ExpireIdempotencyKeys,
     ] {
         examples.push(LogEntry::new(first.origin, command).encode().to_vec());
     }
+    examples.push(keyed_put().encode().to_vec());
     examples
+}
+
+pub(crate) fn keyed_put() -> LogEntry {
+    let key = kvorum_model::IdempotencyKey {
+        name: [7; 16],
+        request: 1,
+        keys_max: 8,
+        keeps_refusal: true,
+    };
+    let put = kvorum_model::PutRequest {
+        key: "keyed".into(),
+        ..Default::default()
+    };
+    LogEntry {
+        once: Some(kvorum_model::Once::Key(key)),
+        ..LogEntry::new(Default::default(), Command::Put(put))
+    }
 }
 
 pub(crate) fn apply(machine: &mut StateMachine<MemStore>, command: &[u8]) -> Vec<Result<Reply, Error>> {

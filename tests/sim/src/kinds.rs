@@ -20,7 +20,7 @@ pub enum Kind {
     Upgrade,
     /// See [`Plan::disaster`].
     Disaster,
-    /// See [`Plan::keyed`]. Every sixteenth world lasts until the first keys have expired.
+    /// See [`Plan::keyed`]. Every sixteenth world lasts until the first keys have expired; cluster time lags behind its own.
     Keyed,
     /// See [`run_with_expiry`](crate::run_with_expiry).
     Expiry,
@@ -84,7 +84,7 @@ impl Kind {
             Kind::Keyed => Plan {
                 keyed: true,
                 duration: if seed.is_multiple_of(16) {
-                    630_000_000
+                    900_000_000
                 } else {
                     20_000_000
                 },

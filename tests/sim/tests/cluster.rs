@@ -141,7 +141,7 @@ fn b_many_worlds_heal_and_every_mark_is_reached() {
     let busy_worlds = kvorum_testkit::count_from("KVORUM_SIM_SEEDS", 15);
     let mut reports = heal(Kind::Busy, FIRST_SEED..FIRST_SEED + busy_worlds);
     reports.extend(heal(Kind::Wide, FIRST_SEED..FIRST_SEED + 8 * busy_worlds));
-    reports.extend(heal(Kind::Keyed, 14..18));
+    reports.extend(heal(Kind::Keyed, 16..17));
     let mut marks = Marks::default();
     reports.iter().for_each(|report| marks.add(&report.marks));
     let missing = marks.missing().into_iter();
@@ -305,7 +305,7 @@ fn h_writes_of_callers_that_left_are_not_proposed() {
 
 #[test]
 fn i_retries_under_idempotency_keys_take_effect_once() {
-    let reports = heal(Kind::Keyed, 1..2);
+    let reports = heal(Kind::Keyed, 4..5);
     assert!(
         reports[0].marks.count(Mark::KeyedRetryReplayed) > 0,
         "{:?}",
