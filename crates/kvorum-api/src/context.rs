@@ -207,6 +207,14 @@ impl Context {
     }
 }
 
+/// The outcome of a request that is refused before its write. With an [`IDEMPOTENCY_KEY`], it must also hold for the other attempts.
+pub fn outcome_of_early_refusal(headers: &HeaderMap) -> Outcome {
+    match headers.contains_key(IDEMPOTENCY_KEY) {
+        true => Outcome::Unknown,
+        false => Outcome::NotApplied,
+    }
+}
+
 /// The refusal of a write that cannot honour its [`IDEMPOTENCY_KEY`].
 #[cold]
 pub fn unsupported_idempotency_key() -> Status {

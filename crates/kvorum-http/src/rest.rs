@@ -14,7 +14,9 @@ use std::sync::Arc;
 use http::header::{ALLOW, CONTENT_ENCODING, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
-use kvorum_api::context::{CertificateUser, IDEMPOTENCY_KEY, timeout_of, unsupported_idempotency_key};
+use kvorum_api::context::{
+    CertificateUser, IDEMPOTENCY_KEY, outcome_of_early_refusal, timeout_of, unsupported_idempotency_key,
+};
 use kvorum_api::grpc::routes::{Answering, HttpCall, Rest, Services};
 use kvorum_api::member::MemberApi;
 use kvorum_api::member::access::reads::blocking;
@@ -150,13 +152,13 @@ async fn route(inner: &Inner, mut request: Request<Incoming>) -> Response<Body> 
         && !asks_for_websocket(request.headers());
     if caller == Caller::Foreign && !is_safe {
         let text = "pages of other origins cannot write; start the member with --cors ORIGIN to allow one";
-        let refused = v1::outcome_of_early_refusal(request.headers()).mark(Status::permission_denied(text));
+        let refused = outcome_of_early_refusal(request.headers()).mark(Status::permission_denied(text));
         discard_body(request).await;
         return in_its_form(refused.into());
     }
     if !is_safe && !is_plain(request.headers()) {
         let text = "Content-Encoding is not supported; send the body without it";
-        let refused = v1::outcome_of_early_refusal(request.headers()).mark(Status::invalid_argument(text));
+        let refused = outcome_of_early_refusal(request.headers()).mark(Status::invalid_argument(text));
         let mut response = in_its_form(refused.into());
         *response.status_mut() = StatusCode::UNSUPPORTED_MEDIA_TYPE;
         discard_body(request).await;
@@ -178,7 +180,7 @@ async fn route(inner: &Inner, mut request: Request<Incoming>) -> Response<Body> 
                 && !endpoint.takes_idempotency_key()
                 && request.headers().contains_key(IDEMPOTENCY_KEY) =>
         {
-            let refused = v1::outcome_of_early_refusal(request.headers()).mark(unsupported_idempotency_key());
+            let refused = outcome_of_early_refusal(request.headers()).mark(unsupported_idempotency_key());
             discard_body(request).await;
             in_its_form(refused.into())
         }

@@ -242,11 +242,11 @@ impl RequestAudit {
     }
 
     /// Returns an error response if the request must be recorded but the audit log is failing.
-    pub(crate) fn refused(&self) -> Option<Response<Body>> {
+    pub(crate) fn refused(&self, effect: Effect) -> Option<Response<Body>> {
         let entry = self.0.as_ref()?;
         let has_line = entry.method.kind != Kind::Read || entry.log.reads;
         let text = "kvorum: request refused: the audit log cannot be written; see this member's server log";
-        (has_line && entry.log.writer.is_failing()).then(|| entry.unavailable(text, Effect::NotApplied))
+        (has_line && entry.log.writer.is_failing()).then(|| entry.unavailable(text, effect))
     }
 
     /// Waits for the response, then writes the audit line. If the future is dropped early, the line reports a failure.

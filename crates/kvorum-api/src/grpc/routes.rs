@@ -22,7 +22,7 @@ use crate::activity::trace::{self, Client, Trace};
 use crate::answering::normalize_error;
 pub use crate::answering::{Answering, GrpcAnswering, HttpCall, Routed};
 use crate::audit::{self, Audit, RequestAudit};
-use crate::context::{accepts_status_token, header, requires_leader, timeout_of};
+use crate::context::{accepts_status_token, header, outcome_of_early_refusal, requires_leader, timeout_of};
 use crate::errors::Cause;
 use crate::grpc::go_retry::{GoCall, client_version, refuse_unserved};
 use crate::grpc::leaderless::{Candidate, Screened, StepAside};
@@ -547,7 +547,7 @@ impl hyper::service::Service<Request<Incoming>> for Routes {
             memory.note_refusal();
             return Routed::Done(Some(match is_stream {
                 true => too_many_streams(self.open.load(Ordering::Relaxed)),
-                false => too_many_requests(is_grpc),
+                false => too_many_requests(is_grpc, outcome_of_early_refusal(request.headers())),
             }));
         };
         let trace = client.and_then(|client| self.trace(client, &request, row));
@@ -587,12 +587,12 @@ fn too_many_streams(open: usize) -> Response<Body> {
     Outcome::NotApplied.mark(status).into_http()
 }
 
-fn too_many_requests(is_grpc: bool) -> Response<Body> {
+fn too_many_requests(is_grpc: bool, outcome: Outcome) -> Response<Body> {
     if is_grpc {
         return Status::from(Cause::Overloaded.not_applied()).into_http();
     }
     let mut response = plain(429, format!("{}\n", Cause::Overloaded));
-    let outcome = http::HeaderValue::from_static(Outcome::NotApplied.as_str());
+    let outcome = http::HeaderValue::from_static(outcome.as_str());
     response.headers_mut().insert(kvorum_proto::OUTCOME, outcome);
     response
 }
@@ -602,7 +602,7 @@ impl Routes {
         let Some(audit) = self.audit(&request, is_grpc) else {
             return self.route(request, is_grpc, found);
         };
-        if let Some(refused) = audit.refused() {
+        if let Some(refused) = audit.refused(outcome_of_early_refusal(request.headers())) {
             return Routed::Done(Some(refused));
         }
         request.extensions_mut().insert(audit.clone());

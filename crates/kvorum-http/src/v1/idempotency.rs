@@ -51,14 +51,6 @@ impl Attempt {
     }
 }
 
-/// The outcome of a request that is refused before its write. With a key, it must also hold for the other attempts.
-pub(crate) fn outcome_of_early_refusal(headers: &HeaderMap) -> Outcome {
-    match headers.contains_key(IDEMPOTENCY_KEY) {
-        true => Outcome::Unknown,
-        false => Outcome::NotApplied,
-    }
-}
-
 /// The IETF's draft puts the key in quotes, and most clients leave them out.
 fn key_in(headers: &HeaderMap) -> Result<&[u8], Failure> {
     let mut values = headers.get_all(IDEMPOTENCY_KEY).into_iter();

@@ -547,6 +547,11 @@ async fn requests_are_refused_while_lines_cannot_be_written_if_that_is_wanted() 
         (answer.status, answer.header("kvorum-outcome")),
         (503, Some("not-applied"))
     );
+    let retry = send(&server, "PUT", "/v1/keys/k", "idempotency-key: 1\r\n", b"y").await;
+    assert_eq!(
+        (retry.status, retry.header("kvorum-outcome")),
+        (503, Some("unknown"))
+    );
     let found = kv.range(get("k")).await.unwrap().into_inner();
     assert_eq!(&found.kvs[0].value[..], b"v");
 }
