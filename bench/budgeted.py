@@ -7,8 +7,8 @@ from common import Kvorum
 
 
 class Budgeted(Kvorum):
-    def __init__(self, program: str, parent: str, budget_mib: int, clients: int) -> None:
-        super().__init__(program, parent, 1)
+    def __init__(self, program: str, parent: str, budget_mib: int, clients: int, size: int = 1) -> None:
+        super().__init__(program, parent, size)
         # A small budget lowers the default limit of connections below the number of clients.
         self.flags = [f"--memory-budget={budget_mib}MiB", f"--connections-max={clients + 1024}"]
 
