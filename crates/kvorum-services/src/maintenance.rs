@@ -320,7 +320,7 @@ impl MaintenanceService {
                 self.0.await_acknowledged_writes(&context).await?;
             }
             let version = storage_version(&self.0.options.etcd.version);
-            let opening = stream(&self.0, request.metadata(), version);
+            let opening = stream(&self.0, &context, request.metadata(), version);
             patience.wait_for(&self.0, opening).await?
         };
         self.0

@@ -9,6 +9,7 @@ use kvorum_api::audit::Subject;
 use kvorum_api::context::Context;
 use kvorum_api::grpc::service::Service;
 use kvorum_api::member::MemberApi;
+use kvorum_api::member::access::download::Download;
 use kvorum_api::member::access::reads::state_status;
 use kvorum_api::member::site::Question;
 use kvorum_api::replica::local::LocalState;
@@ -18,7 +19,6 @@ use kvorum_mvcc::{SITES, floor};
 use kvorum_proto::STANDBY_LEVEL;
 use kvorum_proto::kvorum::v1::SiteBytes;
 use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Status};
 
 /// Beside `root`, users with this role may copy everything, also the hashes of passwords.
@@ -85,7 +85,8 @@ async fn obey(api: &MemberApi, context: &Context, order: Order) -> Result<(), St
 
 /// Fails unless the caller has all accounts, and this member can copy from it, as it must after a switch.
 async fn rehearse(api: &MemberApi, caller: &SiteInfo) -> Result<(), Status> {
-    if caller.feature_level < kvorum_mvcc::API_TOKENS && api.handle.state().auth().api_tokens().len() > 0 {
+    let has_tokens = api.handle.state().auth().api_tokens().next().is_some();
+    if caller.feature_level < kvorum_mvcc::API_TOKENS && has_tokens {
         return Err(Status::failed_precondition(format!(
             "kvorum: the switchover would end all API tokens, because the standby has feature level {}; upgrade the standby first",
             caller.feature_level
@@ -140,7 +141,7 @@ async fn pull(
     Ok(futures_util::stream::iter(pieces(page)))
 }
 
-async fn snapshot(api: &MemberApi, request: Request<SiteBytes>) -> Result<ReceiverStream<Piece>, Status> {
+async fn snapshot(api: &MemberApi, request: Request<SiteBytes>) -> Result<Download<SiteBytes>, Status> {
     let context = Context::of(&request, &api.handle)?;
     require_right(api, &context, false).await?;
     let feature_level = announced_level(&request)?;
@@ -158,7 +159,7 @@ async fn snapshot(api: &MemberApi, request: Request<SiteBytes>) -> Result<Receiv
             let _ = sender.blocking_send(Err(state_status(error.into())));
         }
     });
-    Ok(ReceiverStream::new(receiver))
+    Ok(Download::new(api, &context, receiver))
 }
 
 /// The feature level of the calling standby's cluster. It must get no data of a higher level.

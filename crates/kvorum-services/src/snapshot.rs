@@ -14,7 +14,9 @@ use std::time::Duration;
 use aws_lc_rs::digest;
 use bytes::Bytes;
 use kvorum_api::activity::client_address;
+use kvorum_api::context::Context;
 use kvorum_api::member::MemberApi;
+use kvorum_api::member::access::download::Download;
 use kvorum_api::replica::local::{LocalState, SnapshotFrames};
 use kvorum_etcd_files::{Error, Export};
 use kvorum_mvcc::exchange::Contents;
@@ -22,7 +24,6 @@ use kvorum_proto::{SNAPSHOT_FORMAT, etcdserverpb as pb};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::SendTimeoutError;
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 use tonic::metadata::MetadataMap;
 
@@ -38,7 +39,7 @@ const MESSAGES_AHEAD: usize = 32;
 /// A download ends if its client takes no message for so long, because it may hold a large temporary file.
 const STALL_MAX: Duration = Duration::from_secs(600);
 
-pub(crate) type SnapshotStream = ReceiverStream<Result<pb::SnapshotResponse, Status>>;
+pub(crate) type SnapshotStream = Download<pb::SnapshotResponse>;
 
 enum Source {
     Own(Box<dyn SnapshotFrames>),
@@ -57,6 +58,7 @@ pub(crate) fn held_for_client(state: &dyn LocalState, what: &str) -> Arc<dyn Loc
 /// etcd's, unless the members can still go back to a version that does not restore it.
 pub(crate) async fn stream(
     api: &MemberApi,
+    context: &Context,
     metadata: &MetadataMap,
     version: String,
 ) -> Result<SnapshotStream, Status> {
@@ -94,7 +96,7 @@ pub(crate) async fn stream(
             let _ = blobs.messages.blocking_send(Err(status));
         }
     });
-    Ok(ReceiverStream::new(receiver))
+    Ok(Download::new(api, context, receiver))
 }
 
 fn feed(source: Source, place_to_sort: Option<impl Send>, blobs: &Blobs) -> Result<(), Error> {

@@ -32,7 +32,7 @@ pub(super) fn is_error(condition: Condition, occasion: Occasion) -> bool {
         }
         Condition::BackupAhead => false,
         Condition::StandbyUnavailable | Condition::StandbyNotPromotable | Condition::DuplicateSite => false,
-        Condition::SpaceLow | Condition::PrefixRefused => false,
+        Condition::SpaceLow | Condition::PrefixRefused | Condition::TokenExpiry => false,
         Condition::LowDisk | Condition::NearLimit | Condition::ClientLeak => occasion == Occasion::Checkup,
         _ => true,
     }

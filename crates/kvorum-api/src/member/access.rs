@@ -20,6 +20,7 @@ pub mod admission;
 pub mod answers;
 mod api_tokens;
 pub mod changes;
+pub mod download;
 pub mod entries;
 pub mod inspection;
 mod lease_reads;
@@ -118,9 +119,11 @@ impl MemberApi {
             self.barrier(context).await?;
         }
         if self.lacks_api_token(context) {
-            // An unknown token is refused by the check that follows.
-            let caught_up = self.await_acknowledged_writes(context).await;
-            caught_up.or_else(|error| error.refusal().map(drop).ok_or(error.clone()))?;
+            match self.await_acknowledged_writes(context).await {
+                Err(error) if error.refusal().is_none() => return Err(error),
+                // The caller's permission check refuses a token that is still unknown.
+                _ => {}
+            }
         }
         Ok(())
     }

@@ -170,8 +170,8 @@ fn table(tokens: &[ApiToken]) -> String {
     rows.extend(tokens.iter().map(|token| {
         let remark = if token.is_expired { " (expired)" } else { "" };
         vec![
-            escape::line(token.user.as_bytes()).to_string(),
-            escape::line(token.name.as_bytes()).to_string(),
+            escape::line(token.user.as_bytes()),
+            escape::line(token.name.as_bytes()),
             format_time(token.created_ms),
             format_time(token.expires_ms) + remark,
         ]

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use kvorum_api::condition::Condition;
 use kvorum_model::{ApiToken, AuthCommand, Caller, Command, LogEntry, Origin};
 use kvorum_mvcc::API_TOKENS;
 use kvorum_proto::etcdserverpb as etcd;
@@ -400,6 +401,64 @@ async fn expiry_ends_a_wait_for_a_lock() {
     let wait = send(&guarded, &token, "POST /v1/locks/own/q?lease=2&wait=1h", "");
     let refused = tokio::time::timeout(Duration::from_secs(60), wait).await;
     check_text(&refused.unwrap(), 401, "expired at 20");
+}
+
+#[tokio::test]
+async fn a_token_near_its_expiry_is_a_condition_until_it_is_revoked() {
+    const DAY_MS: u64 = 24 * 60 * 60 * 1000;
+    let guarded = upgraded().await;
+    let cases = || {
+        guarded
+            .server
+            .api
+            .conditions()
+            .cases(Condition::TokenExpiry)
+            .len()
+    };
+    create(&guarded, "user", "new").await;
+    assert_eq!(cases(), 0);
+
+    let now_ms = kvorum_api::activity::now_ms();
+    let old = ApiToken {
+        hash: kvorum_model::TokenHash([1; 32]),
+        user: "user".to_owned(),
+        name: "old".to_owned(),
+        created_ms: now_ms - 80 * DAY_MS,
+        expires_ms: now_ms + 10 * DAY_MS,
+    };
+    apply(&guarded, Command::Auth(AuthCommand::TokenCreate(old))).await;
+    assert_eq!(cases(), 1);
+    assert_eq!(call(&guarded.server, "GET /readyz", "", "").await.status, 200);
+    revoke(&guarded, "user", "old").await.unwrap();
+    assert_eq!(cases(), 0);
+}
+
+#[tokio::test]
+async fn a_revocation_ends_the_download_of_a_snapshot() {
+    let guarded = upgraded().await;
+    let token = create(&guarded, "root", "ci").await;
+    // More than the buffers and the window of the stream hold.
+    for number in 0..8 {
+        guarded
+            .put("root", put(format!("large/{number}"), vec![number; 1 << 20]))
+            .await
+            .unwrap();
+    }
+    let mut client = etcd::maintenance_client::MaintenanceClient::new(guarded.server.channel().await);
+    let download = client
+        .snapshot(with_token(&token, etcd::SnapshotRequest {}))
+        .await;
+    let mut messages = download.unwrap().into_inner();
+    messages.message().await.unwrap().unwrap();
+
+    revoke(&guarded, "root", "ci").await.unwrap();
+    let end = loop {
+        match messages.message().await {
+            Ok(message) => assert!(message.is_some(), "the whole snapshot has arrived"),
+            Err(status) => break status,
+        }
+    };
+    assert_eq!(end.code(), Code::Unauthenticated);
 }
 
 #[tokio::test]
