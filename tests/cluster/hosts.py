@@ -48,6 +48,15 @@ class Hosts(Cluster):
                 run(f"ip -n n{n} address add {host}/24 dev {bridge}")
                 run(f"ip -n n{n} link set {bridge} up")
 
+    def remove_network(self) -> None:
+        """Makes room for another cluster in this process."""
+        for n in range(self.size):
+            run(f"ip link delete clients{n}")
+            run(f"ip link delete peers{n}")
+            run(f"ip netns delete n{n}")
+        run("ip link delete clients")
+        run("ip link delete peers")
+
     def host(self, n: int) -> str:
         return f"{CLIENT_NET}.{n + 1}"
 

@@ -15,26 +15,30 @@ import time
 import unittest
 from pathlib import Path
 
-from hosts import KvorumHosts
 from members import Kvorum
-from namespaces import run
 from outages import frozen, killed, partitioned
+from production import PORT, USERS, Production
 
 CHECKOUT = Path(__file__).resolve().parents[3]
 TARGET = CHECKOUT / "target"
 KVORUM = sys.argv.pop(1)
-PORT = 2379
 PATIENCE_S = 60
-PRODUCTION = (CHECKOUT / "docs/operations/production.md").read_text()
-[USERS] = re.findall(r"^cat > users.toml <<END\n(.*?)^END$", PRODUCTION, re.MULTILINE | re.DOTALL)
+# The Python example has no second block. It reads the variables of docs/http.md.
+CLUSTER = ["KV_URLS=" + ",".join(f"https://10.0.0.{n}:{PORT}" for n in (1, 2, 3)), "KVORUM_CACERT=certs/ca.crt"]
+PYTHON_VARIABLES = {
+    "plain": [f"KV_URLS=http://127.0.0.1:{PORT}"],
+    "certified": [*CLUSTER, "KVORUM_CERT=certs/shop.crt", "KVORUM_KEY=certs/shop.key"],
+    "refused": CLUSTER,
+}
 
 
-def programs(variant):
+def programs(variant, token):
     folder = TARGET / "clients/examples" / variant
     classpath = (TARGET / "clients/java/classpath").read_text()
+    python = ["env", *PYTHON_VARIABLES[variant], f"KVORUM_TOKEN={token}", TARGET / "tools/http-client/bin/python"]
     return {
         "Go": [folder / "main"],
-        "Python": [TARGET / "tools/http-client/bin/python", "-u", folder / "example.py"],
+        "Python": [*python, "-u", folder / "example.py"],
         "Java": ["java", "-XX:TieredStopAtLevel=1", "-cp", classpath, folder / "Example.java"],
         "Node.js": ["node", folder / "example.js"],
         "Rust": [TARGET / "clients/rust/target/debug/examples" / variant],
@@ -48,41 +52,6 @@ class Local(Kvorum):
     def prepare(self):
         super().prepare()
         self.client_ports[0] = PORT
-
-
-class Production(KvorumHosts):
-    """The members of the page, with certificates."""
-
-    def host(self, n):
-        return f"10.0.0.{n + 1}"
-
-    def prepare(self):
-        super().prepare()
-        run("ip address add 10.0.0.254/24 dev clients")
-        self.client_ports = [PORT] * self.size
-        for n in range(self.size):
-            self.certify("member", self.member_name(n), "--host", self.host(n))
-        for user in re.findall(r"^kvorum cert client (\w+)$", PRODUCTION, re.MULTILINE):
-            self.certify("client", user)
-
-    def command(self, n):
-        certs, name = f"{self.directory}/certs", self.member_name(n)
-        flags = f"""--bcrypt-cost 4 --client-cert-auth --trusted-ca-file {certs}/ca.crt
-            --cert-file {certs}/{name}.crt --key-file {certs}/{name}.key"""
-        command = [word for word in super().command(n) if word != "--allow-plaintext"]
-        return [*command, "--allow-plaintext-peers", *flags.split()]
-
-    def wait_until_ready(self):
-        """The probes need a certificate, so the test waits with its first request instead."""
-
-    def __exit__(self, *_):
-        super().__exit__()
-        for n in range(self.size):
-            run(f"ip link delete clients{n}")
-            run(f"ip link delete peers{n}")
-            run(f"ip netns delete n{n}")
-        run("ip link delete clients")
-        run("ip link delete peers")
 
 
 @contextlib.contextmanager
@@ -102,6 +71,7 @@ class Examples(unittest.TestCase):
             "SHOP_PASSWORD": "secret",
         }
         self.identity = []
+        self.token = ""
 
     def start(self, name, command):
         with open(self.work / f"{name}.log", "a") as log:
@@ -141,12 +111,12 @@ class Examples(unittest.TestCase):
         self.await_all(names, f"show {' and '.join(values)}", shows)
 
     def reports(self, name):
-        return self.output(name).count("reading again")
+        return len(re.findall("reading again|the copy may be stale", self.output(name)))
 
     def start_examples(self, variant):
         self.kvorum("put shop/config/first value-first")
         running = {}
-        for name, command in programs(variant).items():
+        for name, command in programs(variant, self.token).items():
             # The owner of the last program would make the next transaction fail.
             self.kvorum("put shop/owner nobody")
             self.kvorum("del shop/owner")
@@ -164,6 +134,7 @@ class Examples(unittest.TestCase):
         self.identity = ["--cacert=certs/ca.crt", "--cert=certs/root.crt", "--key=certs/root.key"]
         (self.work / "users.toml").write_text(USERS)
         self.kvorum("auth apply users.toml")
+        self.token = self.kvorum("token create shop --name example").strip()
 
     def test_programs_with_one_endpoint_report_its_failure_and_catch_up(self):
         self.cluster = self.enterContext(Local(KVORUM))
@@ -216,7 +187,7 @@ class Examples(unittest.TestCase):
 
     def test_programs_fail_without_their_certificate(self):
         self.start_cluster()
-        running = {name: self.start(name, command) for name, command in programs("refused").items()}
+        running = {name: self.start(name, command) for name, command in programs("refused", self.token).items()}
         for name, process in running.items():
             with self.subTest(name):
                 self.assertNotEqual(process.wait(PATIENCE_S), 0)

@@ -8,8 +8,9 @@ from pathlib import Path
 
 from waiting import NotYet, eventually
 
-PAGE = (Path(__file__).resolve().parents[3] / "docs/http.md").read_text()
-[CURL_LINES] = re.findall(r"^```sh\n(.*?)^```$", PAGE, re.MULTILINE | re.DOTALL)
+CHECKOUT = Path(__file__).resolve().parents[3]
+PAGE = (CHECKOUT / "docs/http.md").read_text()
+[CURL_LINES, EXPORTS] = re.findall(r"^```sh\n(.*?)^```$", PAGE, re.MULTILINE | re.DOTALL)
 # The first line of each block is a comment with its name.
 BLOCKS = dict(re.findall(r"^```(?:python|js)\n(?:#|//) (.*?)\n(.*?)^```$", PAGE, re.MULTILINE | re.DOTALL))
 
@@ -35,10 +36,18 @@ class Program(subprocess.Popen):
     def lines(self):
         """The complete lines of its output so far."""
         assert self.poll() is None, f"{self.args} has ended:\n{self.warnings()}"
+        return self.printed()
+
+    def printed(self):
         return self._stdout.read_text().split("\n")[:-1]
 
     def warnings(self):
         return self._stderr.read_text()
+
+    def wait_for_failure(self, words):
+        wait_for(f"{self.args} ends", lambda: self.poll() is not None, self.warnings)
+        assert self.returncode == 1
+        assert words in self.warnings().splitlines()[-1]
 
     def wait_for_line(self, line):
         wait_for(f"{self.args} prints {line!r}", lambda: line in self.lines(), self.warnings)
@@ -49,13 +58,14 @@ class Programs:
 
     def __init__(self, directory):
         self.directory = directory
+        self.variables = {}
         self._started = []
-        for name in ("kv.py", "flags.py", "register.py", "worker.py"):
+        for name in ("kv.py", "count.py", "flags.py", "register.py", "elect.py", "worker.py"):
             (directory / name).write_text(BLOCKS[name])
 
     def start(self, command, **variables):
         log = self.directory / f"program-{len(self._started)}"
-        self._started.append(Program(command, log, cwd=self.directory, env=os.environ | variables))
+        self._started.append(Program(command, log, cwd=self.directory, env=os.environ | self.variables | variables))
         return self._started[-1]
 
     def python(self, urls, *arguments, **variables):

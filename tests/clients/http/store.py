@@ -5,7 +5,7 @@ import random
 import httpx
 from waiting import NotYet, eventually
 
-PREFIX = "flags/"
+PREFIX = "shop/flags/"
 COUNTER = PREFIX + "counter"
 # Some of these would forge an event, or split one, if the stream did not escape them.
 TEXTS = ["on", "", "a b+c%2F?", "grüße 😀", "x\n\nevent: reset\ndata: {}\n\n", "\r\u2028\x85\x0b"]

@@ -1,4 +1,4 @@
-"""The three recipes run side by side while their member is killed, frozen or partitioned."""
+"""The recipes run side by side while their member is killed, frozen or partitioned."""
 
 import os
 import signal
@@ -38,6 +38,7 @@ class Members(KvorumHosts):
 def cluster(tmp_path_factory):
     with Members(os.environ["KVORUM"], str(tmp_path_factory.mktemp("cluster"))) as cluster:
         yield cluster
+    cluster.remove_network()
 
 
 @pytest.fixture(scope="module")
@@ -46,19 +47,34 @@ def history():
 
 
 def run_job(url, name):
-    job, result = f"jobs/queue/{name}", f"jobs/results/{name}"
+    job, result = f"shop/jobs/queue/{name}", f"shop/jobs/done/{name}"
     txn = {
         "if": [{"key": key, "exists": False} for key in (job, result)],
         "then": [{"put": {"key": job, "value": "x"}}],
     }
     request("POST", f"{url}/v1/txn", (200, 412), json=txn)
     record = wait_for(f"a worker finishes {job}", lambda: records(url, result).get(result))
-    assert (record["value"], record["version"]) == ("X", 1)
+    assert (record["value"], record["version"]) == ("1 characters", 1)
 
 
 def revoke_locks(url):
-    for record in records(url, "jobs/lock/").values():
+    for record in (records(url, "shop/jobs/lock/") | records(url, "shop/leader/")).values():
         request("DELETE", f"{url}/v1/leases/{record['lease']}", (200, 404))
+
+
+def wait_for_renewal(url, lease):
+    remaining = []
+
+    def has_risen():
+        remaining.append(request("GET", f"{url}/v1/leases/{lease}").json()["remaining"])
+        return remaining[-1] > min(remaining)
+
+    wait_for("the service renews its lease", has_risen)
+
+
+def wait_for_round(candidate):
+    before = len(candidate.lines())
+    wait_for("the candidate asks for the lock again", lambda: candidate.lines()[before:], candidate.warnings)
 
 
 def rounds():
@@ -74,12 +90,14 @@ def test_recipes_continue_at_another_member(request, cluster, history, programs,
     victim = (cluster.settled_leader() + (0 if hits_leader else 1)) % cluster.size
     urls = cluster.urls(victim)
     healthy = urls[1]
-    service = f"services/{name}"
+    service = f"shop/services/{name}"
 
     revoke_locks(healthy)
     history.write(healthy)
     programs.python(urls, "register.py", name, "127.0.0.1:8080")
     worker = programs.python(urls, "worker.py")
+    candidate = programs.python(urls, "elect.py", "127.0.0.1:8080")
+    wait_for_round(candidate)
     with all_followers(programs, browser, urls) as followers:
         catch_up(followers, history)
         run_job(healthy, f"{name}-before")
@@ -87,14 +105,14 @@ def test_recipes_continue_at_another_member(request, cluster, history, programs,
 
         def registration():
             record = records(healthy, service).get(service)
-            assert record and record["create_revision"] == registered["create_revision"], "the registration vanished"
+            assert record and record == registered, "the registration vanished, or was written again"
             return record
 
         history.write(healthy)
         with fault(cluster, victim):
             end = time.monotonic() + seconds
             history.write(healthy)
-            version = registration()["version"]
+            registration()
             while time.monotonic() < end:
                 history.write(healthy)
                 time.sleep(1)
@@ -102,7 +120,8 @@ def test_recipes_continue_at_another_member(request, cluster, history, programs,
             catch_up(followers, history)
             assert [follower.name for follower in followers if not follower.warnings()] == []
             run_job(healthy, f"{name}-during")
-            wait_for("the service renews its registration", lambda: registration()["version"] > version)
+            wait_for_renewal(healthy, registration()["lease"])
+            wait_for_round(candidate)
 
         # The member may now apply requests that it received during the fault.
         cluster.settled_leader()
@@ -111,6 +130,7 @@ def test_recipes_continue_at_another_member(request, cluster, history, programs,
         run_job(healthy, f"{name}-after")
         assert registration()["value"] == "127.0.0.1:8080"
         assert worker.poll() is None
+        assert len(set(candidate.lines())) == 1, "the leader has lost its lock"
 
 
 @pytest.mark.parametrize("loss", ["revoked", pytest.param("expired", marks=pytest.mark.full)])
@@ -121,7 +141,7 @@ def test_store_refuses_result_of_former_lock_holder(member, programs, loss):
         os.waitid(os.P_PID, holder.pid, os.WSTOPPED | os.WNOWAIT)
         return holder
 
-    request("PUT", f"{member}/v1/keys/jobs/queue/1", content="x")
+    request("PUT", f"{member}/v1/keys/shop/jobs/queue/1", content="x")
     former = start_holder()
     if loss == "revoked":
         revoke_locks(member)
@@ -129,17 +149,17 @@ def test_store_refuses_result_of_former_lock_holder(member, programs, loss):
     current = start_holder()
 
     former.send_signal(signal.SIGCONT)
-    former.wait_for_line("jobs/queue/1 refused")
-    assert records(member, "jobs/results/") == {}
+    former.wait_for_line("'shop/jobs/queue/1' refused")
+    assert records(member, "shop/jobs/done/") == {}
     former.kill()
 
     current.send_signal(signal.SIGCONT)
-    current.wait_for_line("jobs/queue/1 done")
+    current.wait_for_line("'shop/jobs/queue/1' done")
 
 
 @pytest.mark.full
 def test_registration_expires_after_service_dies(member, programs):
     service = programs.python([member], "register.py", "web-1", "127.0.0.1:8080")
-    wait_for("the service registers", lambda: records(member, "services/"))
+    wait_for("the service registers", lambda: records(member, "shop/services/"))
     service.kill()
-    wait_for("the registration expires", lambda: not records(member, "services/"))
+    wait_for("the registration expires", lambda: not records(member, "shop/services/"))
