@@ -124,7 +124,7 @@ impl Entries {
         }
         self.by_hash.insert(hash, Arc::downgrade(entry));
 
-        let bytes = entry.all_bytes();
+        let bytes = entry.bytes();
         if bytes <= self.recent_bytes_max {
             self.recent.push_back(entry.clone());
             self.recent_bytes += bytes;
@@ -132,37 +132,27 @@ impl Entries {
         while self.recent_bytes > self.recent_bytes_max
             && let Some(oldest) = self.recent.pop_front()
         {
-            self.recent_bytes -= oldest.all_bytes();
+            self.recent_bytes -= oldest.bytes();
         }
     }
 }
 
 impl Entry {
-    /// Without the keys and values of changes, which count with the streams that have those changes.
-    fn own_bytes(&self) -> usize {
-        let source_bytes = match &self.source {
-            Source::Changes(changes) => size_of_val(&**changes),
+    /// The keys and values of changes count too, because an entry can outlast the events that it was made from.
+    fn bytes(&self) -> usize {
+        let change_bytes = |Event { kv, .. }: &Event| size_of::<Event>() + kv.key.len() + kv.value.len();
+        let source_bytes: usize = match &self.source {
+            Source::Changes(changes) => changes.iter().map(change_bytes).sum(),
             Source::Response(bytes) | Source::Event(bytes) => bytes.len(),
         };
         ENTRY_BYTES + source_bytes + self.text.len()
     }
 
-    fn all_bytes(&self) -> usize {
-        let changes: &[Event] = match &self.source {
-            Source::Changes(changes) => changes,
-            Source::Response(_) | Source::Event(_) => &[],
-        };
-        let records = changes
-            .iter()
-            .map(|Event { kv, .. }| kv.key.len() + kv.value.len());
-        self.own_bytes() + records.sum::<usize>()
-    }
-
     fn used_within(self: Arc<Self>, budget: &Budget) -> Bytes {
-        let reserved = (self.own_bytes() > PIECE_BYTES).then(|| {
+        let reserved = (self.bytes() > PIECE_BYTES).then(|| {
             let mut shared = lock(&self.reserved);
             let reserved = shared.upgrade();
-            let reserved = reserved.unwrap_or_else(|| Arc::new(budget.charge(self.own_bytes())));
+            let reserved = reserved.unwrap_or_else(|| Arc::new(budget.charge(self.bytes())));
             *shared = Arc::downgrade(&reserved);
             reserved
         });

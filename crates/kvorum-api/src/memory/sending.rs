@@ -34,8 +34,8 @@ const SMALL_FRAME_BYTES: usize = 128 * 1024;
 /// Minimum time between two searches for stalled responses.
 const SWEEP_PAUSE: Duration = Duration::from_millis(100);
 
-/// A response extension: each frame of the body must leave as one HTTP chunk. A long frame brings its own reservation in
-/// [`ClientMemory::chunks`].
+/// A response extension: each frame of the body must leave as one HTTP chunk. A long frame brings its own reservation, in
+/// [`ClientMemory::chunks`] or in a budget that the response holds.
 #[derive(Clone, Debug)]
 pub struct WholeFrames(Http1Connection);
 

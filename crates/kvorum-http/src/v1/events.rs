@@ -1,6 +1,6 @@
 //! Writes server-sent events, as the HTML standard defines them, no faster than the client reads.
 //!
-//! The data of an event is one line of JSON, which leaves in small pieces. Its ID follows it, so even a careless client never
+//! The data of an event is one line of JSON, which leaves in small pieces or shared frames. Its ID follows it, so even a careless client never
 //! resumes after an event that it has received only in part.
 
 use std::time::Duration;
@@ -30,15 +30,18 @@ pub(super) struct Events {
     pieces: mpsc::Sender<Result<Bytes, Status>>,
     unsent: Vec<u8>,
     is_within_event: bool,
+    /// Whether the response has [`kvorum_api::memory::WholeFrames`], so that a long text needs no pieces.
+    has_whole_frames: bool,
 }
 
 impl Events {
-    pub(super) fn new() -> (Events, Pieces) {
+    pub(super) fn new(has_whole_frames: bool) -> (Events, Pieces) {
         let (sender, pieces) = mpsc::channel(1);
         let events = Events {
             pieces: sender,
             unsent: PREAMBLE.into(),
             is_within_event: false,
+            has_whole_frames,
         };
         (events, pieces)
     }
@@ -75,12 +78,18 @@ impl Events {
     }
 
     /// Adds the [JSON of some changes](super::changes) to the event of their revision, which begins with the first ones.
-    pub(super) async fn changes(&mut self, revision: Revision, text: &[u8]) {
+    pub(super) async fn changes(&mut self, revision: Revision, text: Bytes) {
         match self.is_within_event {
             true => self.push(&[","]),
             false => self.begin("change", &format!(r#""revision":{revision},"changes":["#)),
         }
-        self.write(text).await;
+        if self.has_whole_frames && text.len() > FLUSH_BYTES {
+            self.flush().await;
+            // As in `flush`, the text is dropped if there is no client.
+            drop(self.pieces.send(Ok(text)).await);
+        } else {
+            self.write(&text).await;
+        }
     }
 
     /// Ends the event of a revision, after its last [changes](Events::changes).

@@ -20,6 +20,7 @@ use kvorum_api::errors::Cause;
 use kvorum_api::fair::for_this_connection;
 use kvorum_api::grpc::streamed::leaderless;
 use kvorum_api::member::MemberApi;
+use kvorum_api::memory::WholeFrames;
 use kvorum_api::memory::budget::Held;
 use kvorum_api::port::http::Phase;
 use kvorum_api::replica::watching::{MayWatch, StreamAnswers, StreamRequests};
@@ -65,11 +66,12 @@ pub(super) async fn open(call: &Call<'_>) -> Answer {
         ..call.context.clone()
     };
 
+    let whole_frames = WholeFrames::for_request(&call.head.extensions);
     let start = async {
         let may_watch = admit(api, &context, &range).await?;
         let (requests, answers) = api.watch.open_within(api.reads.memory().events());
         answers.accept_large();
-        let (events, pieces) = Events::new();
+        let (events, pieces) = Events::new(whole_frames.is_some());
         let stream = Stream {
             api: api.clone(),
             context,
@@ -86,7 +88,10 @@ pub(super) async fn open(call: &Call<'_>) -> Answer {
     match api.streamed(rpc!("Watch/Watch"), false, start).await {
         Ok(pieces) => {
             let frames = pieces.into_inner().map(|piece| piece.map(Frame::data));
-            let response = as_stream(Body::new(StreamBody::new(frames)));
+            let mut response = as_stream(Body::new(StreamBody::new(frames)));
+            if let Some(whole_frames) = whole_frames {
+                response.extensions_mut().insert(whole_frames);
+            }
             // A client that does not read is disconnected when the memory for keys or for changes runs out.
             let memory = api.reads.memory();
             let response = holding(response, Some(Held::within(memory.responses())));
@@ -322,7 +327,7 @@ impl Stream {
             };
             revision = of_revision[0].kv.mod_revision;
             self.api.metrics.events.add(of_revision.len() as u64);
-            self.events.changes(revision, &text).await;
+            self.events.changes(revision, text).await;
             self.events.finish_revision(Bookmark::at(&self.api, revision));
         }
         Ok(Some(revision))
@@ -343,7 +348,7 @@ impl Stream {
             revision = part[0].kv.mod_revision;
             self.api.metrics.events.add(part.len() as u64);
             let text = changes::text_of(&self.api, &part);
-            self.events.changes(revision, &text).await;
+            self.events.changes(revision, text).await;
         }
         self.events.finish_revision(Bookmark::at(&self.api, revision));
         Ok(Some(revision))

@@ -31,13 +31,10 @@ async fn read_until(stream: &mut TcpStream, sign: &str) {
     }
 }
 
-async fn v1_stream(server: &Server) -> TcpStream {
-    open(
-        server,
-        b"GET /v1/watch?key=a HTTP/1.0\r\nhost: localhost\r\n\r\n",
-        "ready",
-    )
-    .await
+/// Over HTTP/1.1 a change leaves as one frame, and otherwise in pieces.
+async fn v1_stream(server: &Server, minor_version: usize) -> TcpStream {
+    let request = format!("GET /v1/watch?key=a HTTP/1.{minor_version}\r\nhost: localhost\r\n\r\n");
+    open(server, request.as_bytes(), "ready").await
 }
 
 const CREATE: &str = r#"{"create_request":{"key":"YQ=="}}"#;
@@ -72,8 +69,8 @@ async fn streams_share_one_copy_of_a_change_in_each_format() {
         ..Setting::default()
     });
     let (mut streams, mut watches) = (Vec::new(), Vec::new());
-    for _ in 0..8 {
-        streams.push(v1_stream(&server).await);
+    for number in 0..8 {
+        streams.push(v1_stream(&server, number % 2).await);
         watches.extend([gateway_watch(&server).await, websocket_watch(&server).await]);
     }
     change(&server).await;
@@ -85,8 +82,9 @@ async fn streams_share_one_copy_of_a_change_in_each_format() {
     }
 
     let memory = server.api.reads.memory();
-    // The value and its JSON; the response in protobuf and its JSON, with the value in base64.
-    assert_eq!(memory.events().used() / VALUE_BYTES, 2);
+    // The value for the hub, and the value with its JSON.
+    assert_eq!(memory.events().used() / VALUE_BYTES, 3);
+    // The response in protobuf and its JSON, with the value in base64.
     assert_eq!(memory.chunks().used() / VALUE_BYTES, 2);
     assert_eq!(memory.responses().used(), 0);
     drop((streams, watches));
@@ -121,11 +119,11 @@ async fn stalled_clients_are_reset_until_the_kernels_memory_is_within_its_limit(
     let dropped = || metric(r#"kvorum_client_connections_dropped_total{reason="stalled"}"#);
 
     let mut stalled = Vec::new();
-    for _ in 0..8 {
-        stalled.push(v1_stream(&server).await);
+    for number in 0..8 {
+        stalled.push(v1_stream(&server, number % 2).await);
         stalled.extend([gateway_watch(&server).await, websocket_watch(&server).await]);
     }
-    let mut reader = v1_stream(&server).await;
+    let mut reader = v1_stream(&server, 1).await;
     change(&server).await;
     read_until(&mut reader, "mod_revision").await;
     wait_until("the kernel's memory is within its limit again", || {
