@@ -86,7 +86,7 @@ impl Context {
         Context::of_grpc(request.metadata().as_ref(), request.extensions(), handle)
     }
 
-    fn of_grpc(
+    pub(crate) fn of_grpc(
         headers: &HeaderMap,
         extensions: &Extensions,
         handle: &ReplicaHandle,

@@ -1,6 +1,7 @@
 //! How a gRPC request reaches its service, and how the response leaves.
 
 mod go_retry;
+mod intake;
 mod leaderless;
 pub mod patience;
 pub mod received;

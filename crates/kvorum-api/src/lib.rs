@@ -16,6 +16,7 @@ pub mod clock;
 pub mod condition;
 pub mod context;
 pub mod errors;
+pub mod excerpt;
 pub mod fair;
 pub mod grpc;
 pub mod limits;
@@ -41,6 +42,7 @@ mod tests {
         "prometheus",
         "port",
         "blocking",
+        "excerpt",
         "mutex",
         "clock",
         "time",

@@ -11,6 +11,7 @@
 //! | requests in progress, beyond the first few of a connection | three quarters of that | the connections with the most are refused |
 //! | renewals, unlocks and revocations that the row above refuses, beyond the first few | 1/32 of that | the same |
 //! | request bodies that are arriving | `write-bytes-max` | a connection's only one displaces others; the rest are refused |
+//! | the decoded operations of transactions that have many | `write-bytes-max` | such transactions wait |
 //! | writes; the callers' copies of them | `write-bytes-max` ([`crate::memory::write_budget`]), each | writes are refused |
 //! | connections | `connections-max` | idle connections are closed |
 //!

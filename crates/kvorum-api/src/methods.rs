@@ -4,6 +4,7 @@
 //! method as five kinds of callers to check its [`Permission`].
 
 pub mod leader_need;
+pub mod request_limits;
 pub mod rpc;
 
 use self::Audited::{ByContent, Never};
@@ -14,6 +15,7 @@ use self::Traced::Untimed;
 use self::leader_need::LeaderNeed::{
     self, EachCall, LinearizableMemberList, LinearizableRange, LinearizableTxn, UnlessLocal,
 };
+use self::request_limits::Lists::{self, Flat, OfTxn};
 
 /// Identifies the method of a non-gRPC request in the audit log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,6 +24,13 @@ pub enum HttpCall {
     Method(&'static str, &'static str),
     /// A REST route: HTTP method and path. Parameters in the path are in braces, for example `/kv/{key}`.
     Route(&'static str, &'static str),
+}
+
+impl HttpCall {
+    /// Whether the request waits for as long as its client wants, as for a lock.
+    pub fn waits(self) -> bool {
+        matches!(self, HttpCall::Method(service, name) if describe(service, name).traced == Untimed)
+    }
 }
 
 /// The description of one gRPC method.
@@ -39,6 +48,8 @@ pub struct MethodInfo {
     pub permission: Permission,
     /// The paths of the JSON gateway below `/v3/`, as in etcd's `.proto` files.
     pub gateway: &'static [&'static str],
+    /// The lists in its request, whose length is checked before it is decoded.
+    pub lists: Lists,
     pub(crate) audited: Audited,
     pub(crate) start: Start,
     pub(crate) traced: Traced,
@@ -149,7 +160,7 @@ pub static METHODS: &[MethodInfo] = &[
     read(KV, "RangeStream", Keys).shape(ServerStream).on_learners(),
     write(KV, "Put", Keys).gateway(&["kv/put"]),
     write(KV, "DeleteRange", Keys).gateway(&["kv/deleterange"]),
-    write(KV, "Txn", Keys).leader(LinearizableTxn).audited(ByContent).on_standby(true).gateway(&["kv/txn"]),
+    write(KV, "Txn", Keys).lists(OfTxn).leader(LinearizableTxn).audited(ByContent).on_standby(true).gateway(&["kv/txn"]),
     write(KV, "Compact", Admin).gateway(&["kv/compaction"]),
 
     read(WATCH, "Watch", Keys).shape(Bidirectional).start(Confirmed).resumes().gateway(&["watch"]),
@@ -160,9 +171,9 @@ pub static METHODS: &[MethodInfo] = &[
     read(LEASE, "LeaseTimeToLive", User).leader(EachCall).on_standby(false).gateway(&["lease/timetolive", "kv/lease/timetolive"]),
     read(LEASE, "LeaseLeases", User).gateway(&["lease/leases", "kv/lease/leases"]),
 
-    operate(CLUSTER, "MemberAdd", Admin).leader(EachCall).gateway(&["cluster/member/add"]),
+    operate(CLUSTER, "MemberAdd", Admin).lists(Flat).leader(EachCall).gateway(&["cluster/member/add"]),
     operate(CLUSTER, "MemberRemove", Admin).leader(EachCall).gateway(&["cluster/member/remove"]),
-    operate(CLUSTER, "MemberUpdate", Admin).leader(EachCall).gateway(&["cluster/member/update"]),
+    operate(CLUSTER, "MemberUpdate", Admin).lists(Flat).leader(EachCall).gateway(&["cluster/member/update"]),
     read(CLUSTER, "MemberList", User).in_doubt().leader(LinearizableMemberList).gateway(&["cluster/member/list"]),
     operate(CLUSTER, "MemberPromote", Admin).leader(EachCall).gateway(&["cluster/member/promote"]),
 
@@ -205,15 +216,15 @@ pub static METHODS: &[MethodInfo] = &[
     write(KVORUM, "RegisterSession", User),
     read(KVORUM, "Status", User).in_doubt().without_files().start(AtOnce),
     read(KVORUM, "Members", User).in_doubt(),
-    write(KVORUM, "MemberAdd", Admin),
-    write(KVORUM, "MemberAddLearner", Admin),
+    write(KVORUM, "MemberAdd", Admin).lists(Flat),
+    write(KVORUM, "MemberAddLearner", Admin).lists(Flat),
     write(KVORUM, "MemberPromote", Admin),
     write(KVORUM, "MemberRemove", Admin),
-    write(KVORUM, "MemberReplace", Admin),
-    write(KVORUM, "MemberReplaceForced", Admin),
-    write(KVORUM, "MemberUpdate", Admin),
-    write(KVORUM, "Join", Admin),
-    write(KVORUM, "JoinWithToken", Anyone),
+    write(KVORUM, "MemberReplace", Admin).lists(Flat),
+    write(KVORUM, "MemberReplaceForced", Admin).lists(Flat),
+    write(KVORUM, "MemberUpdate", Admin).lists(Flat),
+    write(KVORUM, "Join", Admin).lists(Flat),
+    write(KVORUM, "JoinWithToken", Anyone).lists(Flat),
     write(KVORUM, "JoinTokenCreate", Admin),
     read(KVORUM, "JoinTokenList", Admin).leader(EachCall),
     write(KVORUM, "JoinTokenDelete", Admin),
@@ -321,6 +332,7 @@ const fn operate(service: &'static str, name: &'static str, permission: Permissi
         is_write: false,
         permission,
         gateway: &[],
+        lists: Lists::None,
         audited: Audited::Change,
         start: Start::Local,
         traced: Traced::Timed,
@@ -341,13 +353,22 @@ impl MethodInfo {
         format!("{}/{}", self.service, self.name)
     }
 
+    /// Whether the method has its own row, which those of peers have not.
+    pub(crate) fn is_listed(&self) -> bool {
+        self.name != "*"
+    }
+
     /// Whether the body of a request counts against the memory for writes: it is one message from a client.
     pub(crate) fn counts_body(&self) -> bool {
-        self.is_write || (self.name != "*" && self.shape != Shape::Bidirectional)
+        self.is_write || (self.is_listed() && self.shape != Shape::Bidirectional)
     }
 
     const fn shape(self, shape: Shape) -> Self {
         MethodInfo { shape, ..self }
+    }
+
+    const fn lists(self, lists: Lists) -> Self {
+        MethodInfo { lists, ..self }
     }
 
     const fn audited(self, audited: Audited) -> Self {

@@ -72,7 +72,7 @@ pub(crate) const CODES: [&str; 17] = [
 ];
 
 /// Values of the `method` label of REST metrics.
-pub(crate) const REST_METHODS: [&str; 4] = ["GET", "POST", "DELETE", "other"];
+pub(crate) const REST_METHODS: [&str; 5] = ["GET", "PUT", "POST", "DELETE", "other"];
 
 #[derive(Debug, Default)]
 pub(crate) struct MethodMetrics {
@@ -280,13 +280,15 @@ impl Metrics {
         metrics.durations[usize::from(code == Code::Ok)].observe(took);
     }
 
-    /// Executes a REST request and records its duration.
+    /// Executes a REST request and records its duration. Without a `method`, it counts as `other`.
     #[allow(clippy::disallowed_methods)] // metrics may read the clock: no replicated state depends on them
-    pub async fn rest<T>(&self, method: &http::Method, answering: impl Future<Output = T>) -> T {
+    pub async fn rest<T>(&self, method: Option<&http::Method>, answering: impl Future<Output = T>) -> T {
         let started = Instant::now();
         let answer = answering.await;
         let others = REST_METHODS.len() - 1;
-        let index = REST_METHODS[..others].iter().position(|name| method == name);
+        let index = REST_METHODS[..others]
+            .iter()
+            .position(|name| method.is_some_and(|method| method == name));
         self.rest[index.unwrap_or(others)].observe(started.elapsed());
         answer
     }

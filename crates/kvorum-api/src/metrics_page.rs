@@ -122,7 +122,10 @@ impl Metrics {
                 }
             }
         }
-        let mut family = page.histogram("kvorum_rest_handling_seconds", "Duration of REST requests.");
+        let mut family = page.histogram(
+            "kvorum_rest_handling_seconds",
+            "Duration of REST requests. Requests for a lock count as the method other.",
+        );
         for (method, metrics) in REST_METHODS.iter().zip(&self.rest) {
             family.histogram(&[("method", method)], Bounds::Own, metrics);
         }

@@ -5,6 +5,7 @@ mod authority;
 mod bind_error;
 mod connections;
 mod descriptors;
+mod discard;
 mod handshakes;
 mod holding;
 mod hosts;
@@ -15,6 +16,7 @@ mod secure;
 mod send_queue;
 pub mod sockets;
 mod traffic;
+mod unrouted;
 
 use std::time::Duration;
 
@@ -25,11 +27,14 @@ use tonic::body::Body;
 pub use self::bind_error::BindError;
 pub use self::connections::{Dismissal, Http1Connection};
 pub use self::descriptors::Share;
+pub use self::discard::discard;
 pub use self::holding::Holding;
 pub use self::http::{ClientAddress, HttpLimits, HttpServer, Phase, RefusedStream, listen};
 pub use self::secure::{REFUSAL, Secured};
 pub use self::sockets::Socket;
 pub use self::traffic::Traffic;
+pub(crate) use self::unrouted::ErrorForm;
+pub use self::unrouted::{Unrouted, typed};
 
 /// A client has stalled if it takes none of its data for this time. That costs it nothing while there is enough memory.
 pub(crate) const STALL: Duration = Duration::from_secs(3);

@@ -3,13 +3,14 @@
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Response, StatusCode};
 use http_body_util::Full;
+use kvorum_api::excerpt::bounded;
 use kvorum_api::memory::budget::{Held, hold};
 use kvorum_proto::{OUTCOME, Outcome};
 use serde::Serialize;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
-use crate::bodies::Failed;
+use crate::bodies::{Failed, LATE};
 use crate::precondition;
 
 pub(crate) fn json_response(status: StatusCode, body: &impl Serialize) -> Response<Body> {
@@ -37,24 +38,24 @@ pub(crate) fn holding(mut response: Response<Body>, held: Option<Held>) -> Respo
 
 /// The gRPC code and message, in the format of grpc-gateway.
 #[derive(Serialize)]
-struct ErrorBody<'a> {
+struct ErrorBody {
     code: i32,
-    message: &'a str,
+    message: String,
     details: [(); 0],
 }
 
-impl ErrorBody<'_> {
-    fn of(status: &Status) -> ErrorBody<'_> {
+impl ErrorBody {
+    fn of(status: &Status) -> ErrorBody {
         ErrorBody {
             code: status.code() as i32,
-            message: status.message(),
+            message: bounded(status.message()),
             details: [],
         }
     }
 }
 
 /// Builds a JSON error response with `code`, `message` and `details`. The HTTP status follows from the gRPC code,
-/// except that an oversized body gets 413, and a false precondition 412.
+/// except that an oversized body gets 413, a late one 408, and a false precondition 412.
 pub(crate) fn error_response(failed: Failed) -> Response<Body> {
     let (status, http) = match failed {
         Failed::Status(status) => {
@@ -67,6 +68,10 @@ pub(crate) fn error_response(failed: Failed) -> Response<Body> {
             );
             let status = Outcome::NotApplied.mark(Status::resource_exhausted(text));
             (status, StatusCode::PAYLOAD_TOO_LARGE)
+        }
+        Failed::BodyLate => {
+            let status = Outcome::NotApplied.mark(Status::deadline_exceeded(LATE));
+            (status, StatusCode::REQUEST_TIMEOUT)
         }
         Failed::Precondition => {
             let status = Outcome::NotApplied.mark(Status::failed_precondition(precondition::FALSE));

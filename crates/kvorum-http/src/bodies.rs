@@ -1,28 +1,32 @@
-//! Reads request bodies within a size limit and a deadline, and decodes keys in URL paths.
+//! Reads request bodies within their limits, and decodes keys in URL paths.
 
-use std::time::Duration;
+use std::time::Instant;
 
+use bytes::{Bytes, BytesMut};
 use http::Request;
-use http_body_util::{BodyExt, LengthLimitError, Limited};
+use http::request::Parts;
+use http_body::Body;
+use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use kvorum_api::context::Context;
-use kvorum_api::member::{MemberApi, WIRE_OVERHEAD_BYTES};
-use kvorum_api::memory::write_budget::{Arriving, discard_if_refused};
+use kvorum_api::context::{Context, timeout_of};
+use kvorum_api::member::MemberApi;
+use kvorum_api::memory::write_budget::Arriving;
+use kvorum_api::methods::request_limits::ANONYMOUS_BYTES_MAX;
+use kvorum_api::port::discard;
 use kvorum_proto::Outcome;
 use tokio::time::timeout_at;
-use tonic::Status;
+use tonic::{Code, Status};
 
-/// Maximum number of bytes that [`discard_body`] reads from the body of a rejected request.
-const DISCARDED_BYTES_MAX: usize = 64 * 1024;
-
-/// Maximum time that [`discard_body`] spends reading the body of a rejected request.
-const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
+/// The error text for a body that has not arrived.
+pub(crate) const LATE: &str = "the body did not arrive in time; send the request again";
 
 /// Why a request failed.
 pub(crate) enum Failed {
     Status(Status),
     /// The body is larger than this limit, in bytes.
     BodyTooLarge(usize),
+    /// The client has stopped sending the body, or its own timeout has passed.
+    BodyLate,
     /// `If-Match` or `If-None-Match` is false.
     Precondition,
 }
@@ -44,15 +48,10 @@ impl Failed {
     }
 }
 
-/// Reads and discards the body of a rejected request, so that the HTTP/1.1 connection can be reused. A large body is
-/// left unread.
-pub(crate) async fn discard_body(request: Request<Incoming>) {
-    let is_small = http_body::Body::size_hint(request.body()).lower() <= DISCARDED_BYTES_MAX as u64;
-    if request.version() < http::Version::HTTP_2 && is_small {
-        let body = Limited::new(request.into_body(), DISCARDED_BYTES_MAX).collect();
-        // An error or timeout only means that the connection is closed instead of reused.
-        let _ = tokio::time::timeout(DISCARD_TIMEOUT, body).await;
-    }
+/// Drops the body of a refused request as it arrives.
+pub(crate) fn discard_body(request: Request<Incoming>) {
+    let (head, body) = request.into_parts();
+    discard(&head, body);
 }
 
 /// Decodes a key in a path: percent-encoded UTF-8. Slashes need not be encoded.
@@ -79,42 +78,78 @@ pub(crate) fn percent_decoded(text: &str) -> Option<Vec<u8>> {
     Some(bytes)
 }
 
-/// Reads the whole body, within the request size limit and the deadline.
-pub(crate) async fn whole_body(
-    api: &MemberApi,
-    body: Incoming,
-    context: &Context,
-) -> Result<bytes::Bytes, Failed> {
-    let bytes_max = api.handle.limits().request_bytes_max + WIRE_OVERHEAD_BYTES;
-    body_within(api, bytes_max, body, context).await
-}
-
-/// Reads the whole body, at most `bytes_max` bytes, within the deadline.
+/// Reads the whole body, at most `bytes_max` bytes, for as long as it makes progress. Only a known caller may send a large one.
+///
+/// The time of the upload counts against the caller's own timeout, but not against the request timeout.
 pub(crate) async fn body_within(
     api: &MemberApi,
     bytes_max: usize,
-    body: Incoming,
-    context: &Context,
-) -> Result<bytes::Bytes, Failed> {
-    // Check `Content-Length` before reading. Reading would send `100 Continue` to a client that waits for it, and the
-    // client would then upload the oversized body.
-    if http_body::Body::size_hint(&body).lower() > bytes_max as u64 {
-        return Err(Failed::BodyTooLarge(bytes_max));
-    }
-    let mut body = Limited::new(Arriving::new(body, &api.writes), bytes_max);
-    let deadline = context.deadline.into();
-    let failure = match timeout_at(deadline, (&mut body).collect()).await {
-        Ok(Ok(whole)) => return Ok(whole.to_bytes()),
-        Ok(Err(error)) if error.is::<LengthLimitError>() => return Err(Failed::BodyTooLarge(bytes_max)),
-        Ok(Err(error)) => match error.downcast::<Status>() {
-            Ok(refused) => *refused,
-            Err(error) => Status::invalid_argument(format!("cannot read the body: {error}")),
-        },
-        Err(_) => Status::deadline_exceeded("the body did not arrive in time"),
+    head: &Parts,
+    mut body: Incoming,
+    context: &mut Context,
+) -> Result<Bytes, Failed> {
+    let wanted = timeout_of(&head.headers).and_then(|timeout| Instant::now().checked_add(timeout));
+    let read = read(api, bytes_max, &mut body, context);
+    let read = match wanted {
+        Some(wanted) => timeout_at(wanted.into(), read)
+            .await
+            .unwrap_or(Err(Failed::BodyLate)),
+        None => read.await,
     };
-    // After the deadline, the client gets the response although it is still sending.
-    let _ = timeout_at(deadline, discard_if_refused(&mut body, failure.code())).await;
-    Err(failure.into())
+    if matches!(read, Err(Failed::Status(_) | Failed::BodyTooLarge(_))) {
+        discard(head, body);
+    }
+    let left = wanted.map(|wanted| wanted.saturating_duration_since(Instant::now()));
+    context.deadline = api.handle.deadline(left);
+    read
+}
+
+async fn read(
+    api: &MemberApi,
+    bytes_max: usize,
+    body: &mut Incoming,
+    context: &Context,
+) -> Result<Bytes, Failed> {
+    let announced = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
+    let mut body = Arriving::new(body, &api.writes);
+    let (mut received, mut is_sender_known) = (Bytes::new(), false);
+    loop {
+        // The checks come before the first read, which sends `100 Continue` to a client that waits for it.
+        let expected = announced.max(received.len());
+        if expected > bytes_max {
+            return Err(Failed::BodyTooLarge(bytes_max));
+        }
+        if expected > ANONYMOUS_BYTES_MAX && !is_sender_known {
+            // Boxed, so that the future of a small put stays small.
+            Box::pin(api.require_known_sender(context)).await?;
+            is_sender_known = true;
+        }
+
+        let Some(frame) = body.frame().await else {
+            return Ok(received);
+        };
+        let data = frame.map_err(unreadable)?.into_data().unwrap_or_default();
+        received = joined(received, data, expected);
+    }
+}
+
+/// Copies the pieces of a body together at once. Each piece that was kept would cost far more than its size, which may be one byte.
+fn joined(received: Bytes, data: Bytes, expected: usize) -> Bytes {
+    if received.is_empty() {
+        return data;
+    }
+    let mut joined = BytesMut::from(received);
+    joined.reserve(expected.saturating_sub(joined.len()));
+    joined.extend_from_slice(&data);
+    joined.freeze()
+}
+
+fn unreadable(error: Box<dyn std::error::Error + Send + Sync>) -> Failed {
+    match error.downcast::<Status>() {
+        Ok(silence) if silence.code() == Code::DeadlineExceeded => Failed::BodyLate,
+        Ok(refused) => Failed::Status(*refused),
+        Err(error) => Status::invalid_argument(format!("cannot read the body: {error}")).into(),
+    }
 }
 
 #[cfg(test)]

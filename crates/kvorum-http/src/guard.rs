@@ -7,14 +7,18 @@
 
 mod rebinding;
 
-use http::Request;
+use http::{Request, Response};
 use hyper::body::Incoming;
+use kvorum_api::context::outcome_of_early_refusal;
 use kvorum_api::grpc::routes::{Answering, HttpCall, Rest};
 use kvorum_api::member::MemberApi;
 use kvorum_api::port::{Secured, plain};
+use tonic::body::Body;
 
+use crate::bodies::discard_body;
 use crate::hosts::host_of;
 use crate::rest::is_for_keys;
+use crate::v1::{self, Failure, Kind};
 
 /// Wraps a handler, and passes on only the requests that the member's options admit.
 pub struct Guard<R> {
@@ -45,10 +49,17 @@ impl<R> Guard<R> {
 impl<R: Rest> Rest for Guard<R> {
     fn call(&self, request: Request<Incoming>) -> Answering {
         if let Some(text) = self.host_refusal(&request) {
-            return Box::pin(async { plain(421, text) });
+            return refusal(request, Kind::Misdirected, text.trim(), plain(421, text.clone()));
         }
         if !self.api.options.etcd.gateway && is_for_keys(request.uri().path()) {
-            return Box::pin(async { plain(404, "404 page not found\n") });
+            let text =
+                "this member serves no keys over HTTP; use gRPC, or remove --enable-grpc-gateway=false";
+            return refusal(
+                request,
+                Kind::NoSuchRoute,
+                text,
+                plain(404, "404 page not found\n"),
+            );
         }
         self.inner.call(request)
     }
@@ -56,6 +67,22 @@ impl<R: Rest> Rest for Guard<R> {
     fn asked(&self, method: &str, path: &str) -> Option<HttpCall> {
         self.inner.asked(method, path)
     }
+}
+
+/// Refuses a request to `/v1` in the form of that API, and any other one as etcd does.
+fn refusal(request: Request<Incoming>, kind: Kind, text: &str, of_etcd: Response<Body>) -> Answering {
+    let response = match request.uri().path().starts_with(v1::PREFIX) {
+        true => {
+            let outcome = outcome_of_early_refusal(request.headers());
+            v1::refusal(
+                Failure::new(kind, text).with_outcome(outcome),
+                !request.method().is_safe(),
+            )
+        }
+        false => of_etcd,
+    };
+    discard_body(request);
+    Box::pin(std::future::ready(response))
 }
 
 /// etcd's rule: an empty list or `*` allows all names.

@@ -12,6 +12,7 @@ pub mod console;
 pub mod gateway;
 pub mod guard;
 mod hosts;
+mod json_size;
 mod login;
 mod precondition;
 pub mod rest;

@@ -42,7 +42,19 @@ pub(crate) struct Precondition {
 }
 
 impl Precondition {
+    /// The precondition of a write.
     pub(crate) fn of(headers: &HeaderMap) -> Result<Precondition, Status> {
+        Precondition::with(headers, tags(headers, IF_NONE_MATCH))
+    }
+
+    /// The precondition of a read. An unknown tag in `If-None-Match` matches nothing: a cache may have it from another server.
+    pub(crate) fn of_read(headers: &HeaderMap) -> Result<Precondition, Status> {
+        let mut excluded = tags(headers, IF_NONE_MATCH);
+        excluded.retain(|tag| *tag == "*" || revision_of(tag).is_ok());
+        Precondition::with(headers, excluded)
+    }
+
+    fn with(headers: &HeaderMap, if_none_match: Vec<&str>) -> Result<Precondition, Status> {
         let if_match = match tags(headers, IF_MATCH)[..] {
             [] => None,
             ["*"] => Some(Test::IsNot(MISSING)),
@@ -53,7 +65,7 @@ impl Precondition {
             "*" => Ok(Test::Is(MISSING)),
             tag => revision_of(tag).map(Test::IsNot),
         };
-        let if_none_match = tags(headers, IF_NONE_MATCH).into_iter().map(excluded);
+        let if_none_match = if_none_match.into_iter().map(excluded);
         Ok(Precondition {
             if_match,
             if_none_match: if_none_match.collect::<Result<_, _>>()?,
@@ -134,7 +146,17 @@ pub(crate) fn entity_tag(mod_revision: Revision) -> HeaderValue {
 fn tags(headers: &HeaderMap, name: HeaderName) -> Vec<&str> {
     let values = headers.get_all(name).into_iter();
     let lists = values.map(|value| value.to_str().unwrap_or_default());
-    lists.flat_map(|list| list.split(',').map(str::trim)).collect()
+    lists.flat_map(elements).collect()
+}
+
+/// Splits a list at the commas that are outside of quotes.
+fn elements(list: &str) -> impl Iterator<Item = &str> {
+    let mut is_quoted = false;
+    let separates = move |character: char| {
+        is_quoted ^= character == '"';
+        character == ',' && !is_quoted
+    };
+    list.split(separates).map(str::trim)
 }
 
 /// A weak tag counts like a strong one, because nginx weakens the tag of a response that it compresses. A tag that kvorum cannot

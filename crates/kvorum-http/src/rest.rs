@@ -11,7 +11,7 @@ mod table;
 
 use std::sync::Arc;
 
-use http::header::{ALLOW, CONTENT_ENCODING, CONTENT_TYPE};
+use http::header::{ALLOW, CONTENT_ENCODING, CONTENT_TYPE, TRANSFER_ENCODING};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use kvorum_api::context::{
@@ -76,7 +76,11 @@ impl Rest for RestApi {
         Box::pin(async move {
             let method = request.method().clone();
             let is_from_console = login::is_from_console(request.headers());
-            let response = inner.api.metrics.rest(&method, route(&inner, request)).await;
+            // The wait for a lock says nothing about the latency of writes.
+            let waits =
+                method == Method::POST && asked("POST", request.uri().path()).is_some_and(HttpCall::waits);
+            let counted_as = (!waits).then_some(&method);
+            let response = inner.api.metrics.rest(counted_as, route(&inner, request)).await;
             match is_from_console {
                 true => login::without_challenge(response),
                 false => response,
@@ -117,7 +121,7 @@ async fn route(inner: &Inner, mut request: Request<Incoming>) -> Response<Body> 
         Found::OtherMethods(endpoint) => (endpoint, None),
         Found::Nothing => {
             let answer = page(api, &request, &path);
-            discard_body(request).await;
+            discard_body(request);
             return answer;
         }
     };
@@ -153,15 +157,14 @@ async fn route(inner: &Inner, mut request: Request<Incoming>) -> Response<Body> 
     if caller == Caller::Foreign && !is_safe {
         let text = "pages of other origins cannot write; start the member with --cors ORIGIN to allow one";
         let refused = outcome_of_early_refusal(request.headers()).mark(Status::permission_denied(text));
-        discard_body(request).await;
+        discard_body(request);
         return in_its_form(refused.into());
     }
-    if !is_safe && !is_plain(request.headers()) {
-        let text = "Content-Encoding is not supported; send the body without it";
+    if let Some((status, text)) = unsupported_coding(request.headers(), is_safe) {
         let refused = outcome_of_early_refusal(request.headers()).mark(Status::invalid_argument(text));
         let mut response = in_its_form(refused.into());
-        *response.status_mut() = StatusCode::UNSUPPORTED_MEDIA_TYPE;
-        discard_body(request).await;
+        *response.status_mut() = status;
+        discard_body(request);
         return response;
     }
     if certificate::is_wanted(request.headers())
@@ -181,7 +184,7 @@ async fn route(inner: &Inner, mut request: Request<Incoming>) -> Response<Body> 
                 && request.headers().contains_key(IDEMPOTENCY_KEY) =>
         {
             let refused = outcome_of_early_refusal(request.headers()).mark(unsupported_idempotency_key());
-            discard_body(request).await;
+            discard_body(request);
             in_its_form(refused.into())
         }
         // Pass every HTTP method to the gateway: its routes use POST, but a websocket handshake uses GET.
@@ -192,7 +195,7 @@ async fn route(inner: &Inner, mut request: Request<Incoming>) -> Response<Body> 
         }
         (_, Some(parameter)) => answer(api, endpoint, parameter, request).await,
         (_, None) => {
-            discard_body(request).await;
+            discard_body(request);
             not_allowed(api, endpoint, &table::methods(&path))
         }
     };
@@ -202,10 +205,18 @@ async fn route(inner: &Inner, mut request: Request<Incoming>) -> Response<Body> 
     response
 }
 
-/// Whether the body is neither compressed nor otherwise encoded.
-fn is_plain(headers: &HeaderMap) -> bool {
-    let mut encodings = headers.get_all(CONTENT_ENCODING).into_iter();
-    encodings.all(|encoding| encoding.as_bytes().eq_ignore_ascii_case(b"identity"))
+/// The refusal of a body that is compressed or otherwise encoded. hyper removes only the last transfer coding, `chunked`.
+fn unsupported_coding(headers: &HeaderMap, is_safe: bool) -> Option<(StatusCode, &'static str)> {
+    let is = |coding: &HeaderValue, name: &str| coding.as_bytes().eq_ignore_ascii_case(name.as_bytes());
+    let mut of_transfer = headers.get_all(TRANSFER_ENCODING).into_iter();
+    if of_transfer.next().is_some_and(|coding| !is(coding, "chunked")) || of_transfer.next().is_some() {
+        let text = "this Transfer-Encoding is not supported; send the body only as `chunked`, or with Content-Length";
+        return Some((StatusCode::NOT_IMPLEMENTED, text));
+    }
+    let mut of_content = headers.get_all(CONTENT_ENCODING).into_iter();
+    let text = "Content-Encoding is not supported; send the body without it";
+    (!is_safe && of_content.any(|coding| !is(coding, "identity")))
+        .then_some((StatusCode::UNSUPPORTED_MEDIA_TYPE, text))
 }
 
 /// Handles a path outside the API: serves the console, or returns "not found".
@@ -236,7 +247,7 @@ async fn answer(
         && !(endpoint.answers_in_doubt() && api.handle.is_in_doubt())
     {
         let refused = Status::from(refused);
-        discard_body(request).await;
+        discard_body(request);
         return match endpoint.answers_in_text() {
             true => in_text(Err(Failed::from(refused).into())),
             false => in_json(Err(refused.into())),

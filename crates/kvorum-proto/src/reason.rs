@@ -23,6 +23,8 @@ pub enum Reason {
     OnlyLocalReads,
     /// Another site takes the writes.
     WritesElsewhere,
+    /// The etcd that this cluster copies takes the writes.
+    StandbyOfEtcd,
     /// A client has called a port for peers.
     PeerPort,
     /// A call in plaintext has reached a port with TLS. Such a port cannot send a trailer.
@@ -35,13 +37,14 @@ pub enum Reason {
     ReadsCompacted,
 }
 
-const CODES: [(Reason, &str); 11] = [
+const CODES: [(Reason, &str); 12] = [
     (Reason::SessionExpired, "session-expired"),
     (Reason::TooFewMembers, "too-few-members"),
     (Reason::TokenNeeded, "token-needed"),
     (Reason::AnswerTooLarge, "answer-too-large"),
     (Reason::OnlyLocalReads, "only-local-reads"),
     (Reason::WritesElsewhere, "writes-elsewhere"),
+    (Reason::StandbyOfEtcd, "standby-of-etcd"),
     (Reason::PeerPort, "peer-port"),
     (Reason::TlsNeeded, "tls-needed"),
     (Reason::KeyReused, "key-reused"),

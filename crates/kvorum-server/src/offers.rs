@@ -44,6 +44,7 @@ fn add_services(builder: RoutesBuilder, api: &MemberApi) -> RoutesBuilder {
         .replica(api.handle.clone())
         .stepping_aside(api)
         .counting(api.metrics.clone())
+        .checking(api)
         .writes(api.writes.clone())
         .memory(api.reads.memory().clone())
         .audited(api.audit.clone());

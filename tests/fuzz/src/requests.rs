@@ -19,7 +19,9 @@ use hyper::client::conn::http2::{SendRequest, handshake};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use kvorum_api::audit::Audit;
 use kvorum_api::auth::jwt::Jwt;
+use kvorum_api::methods::request_limits::Lists;
 use kvorum_options::{AuditOptions, JwtOptions, SignMethod};
+use kvorum_proto::etcdserverpb::{RequestOp, TxnRequest, request_op};
 use kvorum_replica::{AdminError, WriteFailure};
 use prost::Message;
 use prost_reflect::{DescriptorPool, DynamicMessage, Kind, MessageDescriptor, Value};
@@ -34,6 +36,12 @@ pub(crate) const TARGETS: &[Target] = &[
         name: "grpc",
         examples: grpc_examples,
         check: request,
+        rounds: 1000,
+    },
+    Target {
+        name: "txn-elements",
+        examples: || vec![filled(txn_descriptor(), 6).encode_to_vec()],
+        check: txn_elements,
         rounds: 1000,
     },
     Target {
@@ -241,6 +249,33 @@ fn grpc_examples() -> Vec<Vec<u8>> {
         }
     }
     examples
+}
+
+fn txn_descriptor() -> MessageDescriptor {
+    let pool = DescriptorPool::decode(kvorum_proto::DESCRIPTORS).unwrap();
+    pool.get_message_by_name("etcdserverpb.TxnRequest").unwrap()
+}
+
+/// The count before the decoding is never below what the decoder builds.
+fn txn_elements(input: &[u8]) -> bool {
+    fn elements(txn: &TxnRequest) -> usize {
+        let of_operation = |operation: &RequestOp| match &operation.request {
+            Some(request_op::Request::RequestTxn(nested)) => 1 + elements(nested),
+            _ => 1,
+        };
+        txn.compare.len()
+            + txn
+                .success
+                .iter()
+                .chain(&txn.failure)
+                .map(of_operation)
+                .sum::<usize>()
+    }
+    let (Ok(counted), Ok(txn)) = (Lists::OfTxn.count(input, usize::MAX), TxnRequest::decode(input)) else {
+        return false;
+    };
+    assert!(counted >= elements(&txn));
+    true
 }
 
 fn gateway_examples() -> Vec<Vec<u8>> {

@@ -17,7 +17,7 @@ use std::time::Duration;
 use http::{Extensions, Response, StatusCode};
 use kvorum_model::{ApiToken, Command, Error};
 use kvorum_mvcc::Applied;
-use kvorum_proto::{OUTCOME, Outcome as Effect};
+use kvorum_proto::Outcome as Effect;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
@@ -27,7 +27,7 @@ use super::record::{self, Outcome, Proof, Record, Subject, Target};
 use super::writer::Written;
 use crate::answering::{Answering, Routed};
 use crate::errors::RequestError;
-use crate::port::plain;
+use crate::port::{ErrorForm, Unrouted};
 
 /// Maximum time that a response waits for its audit line to be written.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -242,15 +242,15 @@ impl RequestAudit {
     }
 
     /// Returns an error response if the request must be recorded but the audit log is failing.
-    pub(crate) fn refused(&self, effect: Effect) -> Option<Response<Body>> {
+    pub(crate) fn refused(&self, form: ErrorForm, effect: Effect) -> Option<Response<Body>> {
         let entry = self.0.as_ref()?;
         let has_line = entry.method.kind != Kind::Read || entry.log.reads;
         let text = "kvorum: request refused: the audit log cannot be written; see this member's server log";
-        (has_line && entry.log.writer.is_failing()).then(|| entry.unavailable(text, effect))
+        (has_line && entry.log.writer.is_failing()).then(|| entry.unavailable(form, text, effect))
     }
 
     /// Waits for the response, then writes the audit line. If the future is dropped early, the line reports a failure.
-    pub(crate) fn answer(self, answering: Routed) -> Answering {
+    pub(crate) fn answer(self, answering: Routed, form: ErrorForm) -> Answering {
         let ending = Ending(self);
         Box::pin(async move {
             let Ok(response) = answering.await;
@@ -263,7 +263,7 @@ impl RequestAudit {
                 _ => {
                     let text =
                         "kvorum: the request may have been carried out, but the audit log cannot be written";
-                    entry.unavailable(text, Effect::Unknown)
+                    entry.unavailable(form, text, Effect::Unknown)
                 }
             }
         })
@@ -364,14 +364,11 @@ impl Entry {
         self.log.writer.push(&record.line(), waits)
     }
 
-    fn unavailable(&self, text: &'static str, effect: Effect) -> Response<Body> {
+    fn unavailable(&self, form: ErrorForm, text: &'static str, effect: Effect) -> Response<Body> {
         if self.method.is_grpc {
             return effect.mark(Status::unavailable(text)).into_http();
         }
-        let mut response = plain(503, format!("{text}\n"));
-        let effect = http::HeaderValue::from_static(effect.as_str());
-        response.headers_mut().insert(OUTCOME, effect);
-        response
+        Unrouted::Unavailable.response(form, text, effect)
     }
 }
 

@@ -28,6 +28,7 @@ use tonic::body::Body;
 use self::refusals::{Call, REFUSAL_DELAY, Refusals};
 use crate::context::{requires_leader, timeout_of};
 use crate::errors::Cause;
+use crate::grpc::intake::Intake;
 use crate::grpc::received::Received;
 use crate::grpc::{go_retry, unary};
 use crate::member::MemberApi;
@@ -60,7 +61,7 @@ pub(super) struct Candidate {
     pub method: &'static MethodInfo,
     /// Differs between the open connections.
     pub connection: usize,
-    pub message_bytes_max: Option<usize>,
+    pub intake: Intake,
 }
 
 pub(super) enum Screened {
@@ -95,8 +96,8 @@ impl StepAside {
     pub async fn screen(&self, candidate: Candidate, request: Request<Received>) -> Screened {
         // `body` keeps the memory of the message reserved until this function returns.
         let (mut head, mut body) = request.into_parts();
-        let framed = match unary::read_framed(&head.headers, &mut body, candidate.message_bytes_max).await {
-            Ok(framed) => framed,
+        let (framed, _reserved) = match unary::read_framed(&head, &mut body, &candidate.intake).await {
+            Ok(read) => read,
             Err(status) => return Screened::Answered(unary::unreceived(status).into_http()),
         };
         let arrived = Instant::now();

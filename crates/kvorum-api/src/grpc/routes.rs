@@ -34,7 +34,7 @@ use crate::memory::write_budget::{Arriving, WriteBudget};
 use crate::memory::{Admitted, ClientMemory};
 use crate::methods::{MethodInfo, Shape, Start, Traced, describe};
 use crate::metrics::Metrics;
-use crate::port::{ClientAddress, plain};
+use crate::port::{ClientAddress, ErrorForm, Unrouted, discard, plain};
 use crate::replica::handle::ReplicaHandle;
 use crate::replica::need::Need;
 
@@ -327,6 +327,7 @@ pub struct RoutesBuilder {
     otherwise: Option<Otherwise>,
     /// Whether the gRPC services are hidden from clients and available only to the `rest` handler.
     without_grpc: bool,
+    api: Option<Arc<MemberApi>>,
     audit: Audit,
     memory: Option<ClientMemory>,
 }
@@ -370,6 +371,12 @@ impl RoutesBuilder {
         self
     }
 
+    /// Checks the sender of a large gRPC request before it is read, and its lists before it is decoded.
+    pub fn checking(mut self, api: &MemberApi) -> Self {
+        self.api = Some(Arc::new(api.clone()));
+        self
+    }
+
     /// Limits the memory for requests in progress and their responses.
     pub fn memory(mut self, memory: ClientMemory) -> Self {
         self.memory = Some(memory);
@@ -408,7 +415,10 @@ impl RoutesBuilder {
     }
 
     /// Builds the routes.
-    pub fn build(self) -> Routes {
+    pub fn build(mut self) -> Routes {
+        for table in &mut self.grpc.tables {
+            table.api.clone_from(&self.api);
+        }
         let grpc = Services(Arc::new(self.grpc));
         let listener = Arc::new(Listener {
             metrics: grpc.0.metrics.clone(),
@@ -547,7 +557,7 @@ impl hyper::service::Service<Request<Incoming>> for Routes {
             memory.note_refusal();
             return Routed::Done(Some(match is_stream {
                 true => too_many_streams(self.open.load(Ordering::Relaxed)),
-                false => too_many_requests(is_grpc, outcome_of_early_refusal(request.headers())),
+                false => too_many_requests(request, is_grpc),
             }));
         };
         let trace = client.and_then(|client| self.trace(client, &request, row));
@@ -587,14 +597,12 @@ fn too_many_streams(open: usize) -> Response<Body> {
     Outcome::NotApplied.mark(status).into_http()
 }
 
-fn too_many_requests(is_grpc: bool, outcome: Outcome) -> Response<Body> {
-    if is_grpc {
-        return Status::from(Cause::Overloaded.not_applied()).into_http();
+fn too_many_requests(request: Request<Incoming>, is_grpc: bool) -> Response<Body> {
+    let outcome = outcome_of_early_refusal(request.headers());
+    match is_grpc {
+        true => Status::from(Cause::Overloaded.not_applied()).into_http(),
+        false => Unrouted::Overloaded.refuse(request, &Cause::Overloaded.to_string(), outcome),
     }
-    let mut response = plain(429, format!("{}\n", Cause::Overloaded));
-    let outcome = http::HeaderValue::from_static(outcome.as_str());
-    response.headers_mut().insert(kvorum_proto::OUTCOME, outcome);
-    response
 }
 
 impl Routes {
@@ -602,11 +610,16 @@ impl Routes {
         let Some(audit) = self.audit(&request, is_grpc) else {
             return self.route(request, is_grpc, found);
         };
-        if let Some(refused) = audit.refused(outcome_of_early_refusal(request.headers())) {
+        let form = ErrorForm::of(&request);
+        if let Some(refused) = audit.refused(form, outcome_of_early_refusal(request.headers())) {
+            if !is_grpc {
+                let (head, body) = request.into_parts();
+                discard(&head, body);
+            }
             return Routed::Done(Some(refused));
         }
         request.extensions_mut().insert(audit.clone());
-        Routed::Rest(audit.answer(self.route(request, is_grpc, found)))
+        Routed::Rest(audit.answer(self.route(request, is_grpc, found), form))
     }
 
     fn route(&self, request: Request<Incoming>, is_grpc: bool, found: Found<'_>) -> Routed {
@@ -637,7 +650,7 @@ impl Routes {
                     let candidate = Candidate {
                         method,
                         connection: Arc::as_ptr(&self.open).addr(),
-                        message_bytes_max: table.message_bytes_max,
+                        intake: table.intake(method),
                     };
                     let answering = self.listener.grpc.screened(aside.clone(), candidate, request);
                     return Routed::Grpc { answering, is_write };

@@ -17,8 +17,10 @@ use tonic::server::{ClientStreamingService, Grpc, StreamingService};
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::answering::GrpcAnswering;
+use crate::grpc::intake::Intake;
 use crate::grpc::received::Received;
 use crate::grpc::unary::{self, Encoded, EncodedStream};
+use crate::member::MemberApi;
 use crate::methods::{MethodInfo, describe};
 
 /// The future of a method's response.
@@ -45,14 +47,16 @@ pub struct Service<S> {
 pub(crate) struct Table {
     pub(crate) name: &'static str,
     methods: Vec<Method>,
-    pub(crate) message_bytes_max: Option<usize>,
+    message_bytes_max: Option<usize>,
+    /// Checks large requests before they are decoded.
+    pub(crate) api: Option<Arc<MemberApi>>,
 }
 
 #[derive(Clone)]
 struct Method {
     name: &'static str,
     info: &'static MethodInfo,
-    call: Arc<dyn Fn(HttpRequest<Received>, Option<usize>) -> GrpcAnswering + Send + Sync>,
+    call: Arc<dyn Fn(HttpRequest<Received>, Intake) -> GrpcAnswering + Send + Sync>,
 }
 
 impl<S: Send + Sync + 'static> Service<S> {
@@ -64,6 +68,7 @@ impl<S: Send + Sync + 'static> Service<S> {
                 name,
                 methods: Vec::new(),
                 message_bytes_max: None,
+                api: None,
             },
         }
     }
@@ -140,10 +145,11 @@ impl<S: Send + Sync + 'static> Service<S> {
         T: Stream<Item = Result<A, Status>> + Send + 'static,
     {
         let handler = self.handler(call, Ok, std::convert::identity);
-        self.method(name, move |request, bytes_max| {
+        self.method(name, move |request, intake| {
             let answer = unary::refuse_compression(request.headers()).map(|()| {
-                let request = request
-                    .map(|body| Streaming::new_request(ReceivedAs::<Q>::default(), body, None, bytes_max));
+                let request = request.map(|body| {
+                    Streaming::new_request(ReceivedAs::<Q>::default(), body, None, Some(intake.bytes_max))
+                });
                 (handler.0)(Request::from_http(request))
             });
             Box::pin(async move {
@@ -165,10 +171,10 @@ impl<S: Send + Sync + 'static> Service<S> {
         T: Stream<Item = Result<A, Status>> + Send + 'static,
     {
         let handler = self.handler(call, Ok, outgoing);
-        self.method(name, move |request, bytes_max| {
+        self.method(name, move |request, intake| {
             let handler = handler.clone();
             Box::pin(async move {
-                let mut grpc = grpc(ReceivedAs::<Q>::default(), bytes_max);
+                let mut grpc = grpc(ReceivedAs::<Q>::default(), intake.bytes_max);
                 Ok(grpc.streaming(handler, request).await)
             })
         })
@@ -185,10 +191,10 @@ impl<S: Send + Sync + 'static> Service<S> {
         A: Message + 'static,
     {
         let handler = self.handler(call, Ok, Outgoing::new);
-        self.method(name, move |request, bytes_max| {
+        self.method(name, move |request, intake| {
             let handler = handler.clone();
             Box::pin(async move {
-                let mut grpc = grpc(ReceivedAs::<Q>::default(), bytes_max);
+                let mut grpc = grpc(ReceivedAs::<Q>::default(), intake.bytes_max);
                 Ok(grpc.client_streaming(handler, request).await)
             })
         })
@@ -216,11 +222,11 @@ impl<S: Send + Sync + 'static> Service<S> {
 
 impl<S> Service<S> {
     fn plain(self, name: &'static str, handler: Handler<Bytes, Encoded>) -> Self {
-        self.method(name, move |request, bytes_max| {
+        self.method(name, move |request, intake| {
             let handler = handler.clone();
             Box::pin(async move {
-                let answer = match unary::receive(request, bytes_max).await {
-                    Ok(request) => (handler.0)(request),
+                let (answer, _reserved) = match unary::receive(request, &intake).await {
+                    Ok((request, reserved)) => ((handler.0)(request), reserved),
                     Err(status) => return Ok(status.into_http()),
                 };
                 Ok(unary::respond(answer.await))
@@ -229,10 +235,13 @@ impl<S> Service<S> {
     }
 
     fn server_streaming(self, name: &'static str, handler: Handler<Bytes, EncodedStream>) -> Self {
-        self.method(name, move |request, bytes_max| {
+        self.method(name, move |request, intake| {
             let handler = handler.clone();
             Box::pin(async move {
-                let answer = async { (handler.0)(unary::receive(request, bytes_max).await?).await };
+                let answer = async {
+                    let (request, _reserved) = unary::receive(request, &intake).await?;
+                    (handler.0)(request).await
+                };
                 Ok(unary::respond_stream(answer.await))
             })
         })
@@ -241,7 +250,7 @@ impl<S> Service<S> {
     fn method(
         mut self,
         name: &'static str,
-        call: impl Fn(HttpRequest<Received>, Option<usize>) -> GrpcAnswering + Send + Sync + 'static,
+        call: impl Fn(HttpRequest<Received>, Intake) -> GrpcAnswering + Send + Sync + 'static,
     ) -> Self {
         let call = Arc::new(call);
         let info = describe(self.table.name, name);
@@ -273,11 +282,15 @@ impl Table {
             .map_or_else(|| describe(self.name, name), |method| method.info)
     }
 
+    pub(crate) fn intake(&self, method: &MethodInfo) -> Intake {
+        Intake::new(method, self.message_bytes_max, self.api.as_ref())
+    }
+
     /// Calls the method named in the request's path.
     pub(crate) fn call(&self, request: HttpRequest<Received>) -> GrpcAnswering {
         let name = request.uri().path().rsplit('/').next().unwrap_or_default();
         match self.find(name) {
-            Some(method) => (method.call)(request, self.message_bytes_max),
+            Some(method) => (method.call)(request, self.intake(method.info)),
             None => {
                 let text = format!("unknown method {name} for service {}", self.name);
                 Box::pin(std::future::ready(Ok(Status::unimplemented(text).into_http())))
@@ -307,12 +320,8 @@ where
     Answers(Box::pin(answers.map(|answer| answer.map(Outgoing::new))))
 }
 
-fn grpc<C: Codec>(codec: C, message_bytes_max: Option<usize>) -> Grpc<C> {
-    let grpc = Grpc::new(codec);
-    match message_bytes_max {
-        Some(bytes) => grpc.max_decoding_message_size(bytes),
-        None => grpc,
-    }
+fn grpc<C: Codec>(codec: C, message_bytes_max: usize) -> Grpc<C> {
+    Grpc::new(codec).max_decoding_message_size(message_bytes_max)
 }
 
 /// A method in the form that tonic requires.

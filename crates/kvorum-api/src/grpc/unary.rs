@@ -9,6 +9,7 @@ use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes, BytesMut};
 use http::header::CONTENT_TYPE;
+use http::request::Parts;
 use http::{HeaderMap, HeaderValue};
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use http_body_util::BodyExt;
@@ -22,28 +23,24 @@ use tonic::{Request, Response, Status};
 
 use crate::answering::too_large;
 use crate::context::header;
+use crate::excerpt::bounded_status;
+use crate::grpc::intake::Intake;
 use crate::grpc::received::Received;
 use crate::memory::PIECE_BYTES;
+use crate::memory::budget::Reserved;
 use crate::memory::write_budget::discard_if_refused;
+use crate::methods::request_limits::ANONYMOUS_BYTES_MAX;
 
-/// gRPC's default limit on a received message, in bytes.
-const MESSAGE_BYTES_MAX: usize = 4 << 20;
-
-/// Reads the only message of a request.
+/// Reads the only message of a request. The caller keeps the reservation for as long as the decoded message.
 pub(crate) async fn receive(
     request: http::Request<Received>,
-    bytes_max: Option<usize>,
-) -> Result<Request<Bytes>, Status> {
+    intake: &Intake,
+) -> Result<(Request<Bytes>, Option<Reserved>), Status> {
     let (head, mut body) = request.into_parts();
-    let mut received = read_framed(&head.headers, &mut body, bytes_max)
-        .await
-        .map_err(unreceived)?;
+    let (mut received, reserved) = read_framed(&head, &mut body, intake).await.map_err(unreceived)?;
     received.advance(PREFIX_BYTES);
-    Ok(Request::from_parts(
-        MetadataMap::from_headers(head.headers),
-        head.extensions,
-        received,
-    ))
+    let metadata = MetadataMap::from_headers(head.headers);
+    Ok((Request::from_parts(metadata, head.extensions, received), reserved))
 }
 
 /// The error for a request whose message cannot be read or decoded, so that no handler has seen it.
@@ -52,20 +49,26 @@ pub(crate) fn unreceived(status: Status) -> Status {
     Outcome::NotApplied.mark(status)
 }
 
-/// Reads a body that is one message, and returns it with its prefix.
+/// Reads a body that is one message, and returns it with its prefix, and with the memory to decode it.
+///
+/// The checks are boxed, so that the future of a put stays small.
 #[inline]
 pub(crate) async fn read_framed(
-    headers: &HeaderMap,
+    head: &Parts,
     body: &mut Received,
-    bytes_max: Option<usize>,
-) -> Result<Bytes, Status> {
-    refuse_compression(headers)?;
+    intake: &Intake,
+) -> Result<(Bytes, Option<Reserved>), Status> {
+    refuse_compression(&head.headers)?;
     let (mut received, mut is_complete) = (Bytes::new(), false);
     let error = loop {
         let frame = match body.frame().await {
             Some(Ok(frame)) => frame,
             Some(Err(error)) => break error,
-            None if is_complete => return Ok(received),
+            None if is_complete && intake.may_have_long_lists(&received[PREFIX_BYTES..]) => {
+                let reserved = Box::pin(intake.check_lists(head, &received[PREFIX_BYTES..])).await?;
+                return Ok((received, reserved));
+            }
+            None if is_complete => return Ok((received, None)),
             None => {
                 return Err(Status::internal(
                     "grpc: the request ends before its message is complete",
@@ -75,6 +78,7 @@ pub(crate) async fn read_framed(
         let Ok(data) = frame.into_data() else {
             continue;
         };
+        let had_prefix = received.len() >= PREFIX_BYTES;
         if received.is_empty() {
             received = data;
         } else {
@@ -84,11 +88,13 @@ pub(crate) async fn read_framed(
             joined.extend_from_slice(&data);
             received = joined.freeze();
         }
-        is_complete = is_whole_message(&received, bytes_max.unwrap_or(MESSAGE_BYTES_MAX))?;
+        is_complete = is_whole_message(&received, intake.bytes_max)?;
+        if !had_prefix && announced_bytes(&received) > Some(PREFIX_BYTES + ANONYMOUS_BYTES_MAX) {
+            Box::pin(intake.check_sender(head)).await?;
+        }
     };
     drop(received);
     let failure = Status::from_error(error);
-    // Boxed, so that the future of a put stays small.
     Box::pin(discard_if_refused(body, failure.code())).await;
     Err(failure)
 }
@@ -147,7 +153,7 @@ fn respond_with<T>(
 ) -> http::Response<Body> {
     let (metadata, message, extensions) = match result {
         Ok(response) => response.into_parts(),
-        Err(status) => return status.into_http(),
+        Err(status) => return bounded_status(status).into_http(),
     };
     let mut response = match body(message) {
         Ok(body) => http::Response::new(body),
@@ -230,7 +236,7 @@ fn trailers(end: Result<(), Status>) -> Result<Frame<Bytes>, Status> {
     let mut trailers = HeaderMap::with_capacity(1);
     match end {
         Ok(()) => drop(trailers.insert(Status::GRPC_STATUS, HeaderValue::from_static("0"))),
-        Err(status) => status.add_header(&mut trailers)?,
+        Err(status) => bounded_status(status).add_header(&mut trailers)?,
     }
     Ok(Frame::trailers(trailers))
 }
@@ -342,8 +348,11 @@ mod tests {
             .map(|data| Ok::<_, Status>(Frame::data(Bytes::from(data))));
         let body = Body::new(http_body_util::StreamBody::new(tokio_stream::iter(frames)));
         let request = http::Request::builder().header("grpc-encoding", encoding);
-        let result = receive(request.body(Received::Within(body)).unwrap(), Some(3)).await;
-        result.map(Request::into_inner).map_err(|status| status.code())
+        let intake = Intake::new(crate::methods::describe("", ""), Some(3), None);
+        match receive(request.body(Received::Within(body)).unwrap(), &intake).await {
+            Ok((request, _)) => Ok(request.into_inner()),
+            Err(status) => Err(status.code()),
+        }
     }
 
     #[tokio::test]

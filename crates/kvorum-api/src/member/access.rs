@@ -27,6 +27,7 @@ mod lease_reads;
 pub mod list;
 pub(crate) mod mirror;
 pub mod reads;
+mod sender;
 pub mod status;
 
 use std::sync::Arc;

@@ -42,7 +42,7 @@ pub(super) const SMALL_MESSAGE_BYTES: usize = 16 * 1024;
 /// The spare adds this fraction to the budget.
 const BUDGET_PER_SPARE: usize = 32;
 
-/// A body that holds a reservation fails if none of it arrives for this time.
+/// A body fails with `DeadlineExceeded` if none of it arrives for this time. A gRPC message does so only if it holds a reservation.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
 /// The error type that tonic and http-body-util accept.
@@ -57,6 +57,7 @@ struct Shared {
     bytes: Budget,
     spare: Budget,
     uploads: Uploads,
+    long_lists: Budget,
     queue: WriteQueue,
     /// Its sizes stand for work and not for memory, so it is never full.
     costly: WriteQueue,
@@ -70,6 +71,7 @@ impl WriteBudget {
             bytes: Budget::new(bytes_max),
             spare: Budget::new(bytes_max / BUDGET_PER_SPARE),
             uploads: Uploads::new(bytes_max),
+            long_lists: Budget::new(bytes_max),
             queue: WriteQueue::new(bytes_max),
             costly: WriteQueue::new(usize::MAX),
             refused: Counter::default(),
@@ -113,6 +115,11 @@ impl WriteBudget {
             .turn(trace::connection(), bytes_for_visits(visits), deadline)
             .await;
         turn.inspect_err(|_| self.0.refused.add_one())
+    }
+
+    /// The memory for requests whose lists are much larger when they are decoded than on the wire.
+    pub(crate) fn long_lists(&self) -> &Budget {
+        &self.0.long_lists
     }
 
     /// The number of bytes that writes have reserved.
@@ -173,7 +180,7 @@ impl AsRef<[u8]> for Held {
 /// fill the HTTP/2 window of the connection and block the bodies that do have memory.
 ///
 /// A body that gets no memory, or loses it to another connection, fails with `etcdserver: too many requests`. Its reader
-/// should then drop what it has read, and call [`discard_if_refused`].
+/// should then drop what it has read, and discard the rest.
 pub struct Arriving<B> {
     body: B,
     budget: WriteBudget,
@@ -185,7 +192,7 @@ pub struct Arriving<B> {
     /// Whether the body begins with gRPC's message prefix.
     is_message: bool,
     is_refused: bool,
-    /// Runs while a body with a reservation waits for data.
+    /// Runs while the body waits for data.
     pause: Option<Pin<Box<Sleep>>>,
 }
 
@@ -264,7 +271,7 @@ where
             self.keep_memory(context)?;
         }
         let Poll::Ready(polled) = Pin::new(&mut self.body).poll_frame(context) else {
-            if self.upload.is_none() {
+            if self.is_message && self.upload.is_none() {
                 return Poll::Pending;
             }
             let pause = self
@@ -301,7 +308,7 @@ where
 ///
 /// An earlier response would reset the stream while the client is still sending. The HTTP/2 library counts each frame on a
 /// reset stream as an error, and closes the connection after too many.
-pub async fn discard_if_refused(body: &mut (impl Body + Unpin), failure: Code) {
+pub(crate) async fn discard_if_refused(body: &mut (impl Body + Unpin), failure: Code) {
     if failure == Code::ResourceExhausted {
         while body.frame().await.is_some_and(|frame| frame.is_ok()) {}
     }

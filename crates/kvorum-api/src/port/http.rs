@@ -38,6 +38,7 @@ use crate::port::handshakes::Handshakes;
 use crate::port::sockets::{self, Socket};
 use crate::port::traffic::Traffic;
 
+mod conformance;
 mod conversation;
 mod corked;
 mod gate;

@@ -33,7 +33,8 @@ impl ReplicaHandle {
             }
             Some(site) => Reason::WritesElsewhere
                 .refusal(Code::FailedPrecondition, format!("kvorum: {}", elsewhere(site))),
-            None => Status::failed_precondition(
+            None => Reason::StandbyOfEtcd.refusal(
+                Code::FailedPrecondition,
                 "kvorum: this cluster is a standby of etcd and serves only reads and watches; send the request to etcd, or \
                  run `kvorum promote`",
             ),

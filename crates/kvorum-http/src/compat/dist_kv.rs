@@ -13,6 +13,7 @@ use hyper::body::Incoming;
 use kvorum_api::audit::Subject;
 use kvorum_api::context::Context;
 use kvorum_api::errors::{Cause, RequestError};
+use kvorum_api::excerpt::bounded;
 use kvorum_api::member::MemberApi;
 use kvorum_api::port::plain;
 use kvorum_model::{
@@ -25,9 +26,9 @@ use serde_json::Value;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
-use super::{NOT_UTF8, compat_status, fields, value_of};
+use super::{NOT_UTF8, compat_status, fields, json_body, value_of};
 use crate::answers::http_status;
-use crate::bodies::{Failed, decode_key, whole_body};
+use crate::bodies::{Failed, LATE, decode_key};
 use crate::precondition::{self, Precondition};
 
 /// The error text that dist-kv-store returns when there is no leader.
@@ -56,7 +57,7 @@ fn failure(status: u16, text: impl Into<String>) -> Failure {
 impl Failure {
     /// Converts the error to an HTTP response.
     pub(crate) fn into_response(self) -> Response<Body> {
-        let mut response = plain(self.status, format!("{}\n", self.text));
+        let mut response = plain(self.status, bounded(&self.text) + "\n");
         let headers = response.headers_mut();
         headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
         if let Some(outcome) = self.outcome {
@@ -97,6 +98,7 @@ impl From<Failed> for Failure {
             Failed::Status(status) => status.into(),
             // Report an oversized body as an oversized value, which is the usual cause.
             Failed::BodyTooLarge(_) => failure(400, VALUE_TOO_LONG),
+            Failed::BodyLate => failure(408, LATE),
             Failed::Precondition => failure(412, precondition::FALSE).not_applied(),
         }
     }
@@ -156,10 +158,8 @@ async fn create_request(
     request: Request<Incoming>,
 ) -> Result<(Context, PutRequest), Failure> {
     let (parts, body) = request.into_parts();
-    let context = Context::of_http(&parts.headers, &parts.extensions, &api.handle)?;
-    // The token is checked before the body is read, so the key is not yet available for the audit log.
-    api.require_token(&context, Subject::Nothing)?;
-    let body = whole_body(api, body, &context).await?;
+    let mut context = Context::of_http(&parts.headers, &parts.extensions, &api.handle)?;
+    let body = json_body(api, api.wire_bytes_max(), &parts, body, &mut context).await?;
     let [key, value] =
         strings(&body, ["key", "value"]).ok_or_else(|| failure(400, "Unable to decode body"))?;
     if key.is_empty() {
@@ -288,10 +288,10 @@ pub(crate) fn hello() -> Response<Body> {
 pub(crate) async fn register(api: &MemberApi, request: Request<Incoming>) -> Answer {
     let announced = async {
         let (parts, body) = request.into_parts();
-        let context = Context::of_http(&parts.headers, &parts.extensions, &api.handle)?;
+        let mut context = Context::of_http(&parts.headers, &parts.extensions, &api.handle)?;
         api.require_token(&context, Subject::Nothing)?;
         api.require_admin(&context, Subject::Nothing).await?;
-        let body = whole_body(api, body, &context).await?;
+        let body = json_body(api, api.wire_bytes_max(), &parts, body, &mut context).await?;
         let unreadable = || failure(400, "unable to decode body");
         let [name, address, incarnation] =
             strings(&body, ["follower_id", "follower_addr", "incarnation"]).ok_or_else(unreadable)?;

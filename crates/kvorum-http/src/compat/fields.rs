@@ -2,6 +2,7 @@
 //! store something that its sender has not meant.
 
 use http::Uri;
+use kvorum_api::excerpt::excerpt;
 use serde_json::{Map, Value};
 use tonic::Status;
 
@@ -24,7 +25,8 @@ pub(super) fn check_put(has_value: bool, unknown: &Map<String, Value>) -> Result
     }
     match unknown.keys().next() {
         Some(name) if !has_value => Err(format!(
-            "there is no `value` field, but an unknown field `{name}`; send {{\"key\":…,\"value\":…}}"
+            "there is no `value` field, but an unknown field `{}`; send {{\"key\":…,\"value\":…}}",
+            excerpt(name)
         )),
         _ => Ok(()),
     }

@@ -7,11 +7,15 @@ pub(crate) mod raft_kv;
 pub(crate) mod raft_kv_store;
 
 use bytes::Bytes;
+use http::request::Parts;
+use hyper::body::Incoming;
+use kvorum_api::audit::Subject;
 use kvorum_api::context::Context;
 use kvorum_api::errors::{Cause, RequestError};
 use kvorum_api::grpc::routes::RoutesBuilder;
 use kvorum_api::grpc::service::Service;
 use kvorum_api::member::MemberApi;
+use kvorum_api::port::discard;
 use kvorum_model::{Error, KeyRange, RangeRequest};
 use kvorum_options::Key;
 use kvorum_proto::{Outcome, status_of};
@@ -19,6 +23,11 @@ pub use raft_kv::RaftKv;
 pub use raft_kv_store::RaftKvStore;
 use tonic::Status;
 
+use crate::bodies::{Failed, body_within};
+use crate::json_size::has_more_values;
+
+/// The most JSON values in a body, with those of unknown fields. That is sixteen for each operation of the largest batch.
+const JSON_VALUES_MAX: usize = 16_000;
 /// The error for a value that is not UTF-8, in APIs that return values as strings.
 const NOT_UTF8: &str = "the value is not UTF-8; read it through kv.KVStore or etcd's API";
 
@@ -42,6 +51,28 @@ pub fn add_services(builder: RoutesBuilder, api: &MemberApi) -> RoutesBuilder {
         .service(store.message_bytes_max(bytes_max))
         .service(kv.message_bytes_max(bytes_max))
         .service(info.message_bytes_max(bytes_max))
+}
+
+/// Reads a JSON body of at most `bytes_max` bytes, unless the request lacks a token.
+async fn json_body(
+    api: &MemberApi,
+    bytes_max: usize,
+    head: &Parts,
+    body: Incoming,
+    context: &mut Context,
+) -> Result<Bytes, Failed> {
+    // The keys are not known yet, so the audit log names none.
+    if let Err(refused) = api.require_token(context, Subject::Nothing) {
+        discard(head, body);
+        return Err(refused.into());
+    }
+    let body = body_within(api, bytes_max, head, body, context).await?;
+    if has_more_values(&body, JSON_VALUES_MAX) {
+        let text =
+            format!("the body has more than {JSON_VALUES_MAX} JSON values; send fewer operations and fields");
+        return Err(Status::invalid_argument(text).into());
+    }
+    Ok(body)
 }
 
 /// The value of a key; `None` if the key does not exist.

@@ -9,6 +9,7 @@ use http::{HeaderMap, Request as HttpRequest, Response as HttpResponse, StatusCo
 use hyper::body::Incoming;
 use kvorum_api::audit::Subject;
 use kvorum_api::context::Context;
+use kvorum_api::excerpt::of_json_error;
 use kvorum_api::member::MemberApi;
 use kvorum_api::names::state_name;
 use kvorum_api::rpc;
@@ -20,9 +21,9 @@ use serde_json::{Map, Value, json};
 use tonic::body::Body;
 use tonic::{Request, Response, Status};
 
-use super::{NOT_UTF8, check_key, compat_status, fields, value_of};
+use super::{NOT_UTF8, check_key, compat_status, fields, json_body, value_of};
 use crate::answers::json_response;
-use crate::bodies::{Failed, decode_key, whole_body};
+use crate::bodies::{Failed, decode_key};
 use crate::precondition::Precondition;
 
 fn empty_key() -> Status {
@@ -174,6 +175,7 @@ impl SetBody {
     /// Parses the body into a key and a value. An empty key is an error.
     fn parse(body: &[u8]) -> Result<(String, String), Status> {
         let body: SetBody = serde_json::from_slice(body).map_err(|error| {
+            let error = of_json_error(&error);
             Status::invalid_argument(format!("the body is not JSON with `key` and `value`: {error}"))
         })?;
         let key = body.key.filter(|key| !key.is_empty()).ok_or_else(empty_key)?;
@@ -186,8 +188,8 @@ impl SetBody {
 pub(crate) async fn rest_set(api: &MemberApi, request: HttpRequest<Incoming>) -> Answer {
     let (parts, body) = request.into_parts();
     let parsed = async {
-        let context = Context::of_http(&parts.headers, &parts.extensions, &api.handle)?;
-        let body = whole_body(api, body, &context).await?;
+        let mut context = Context::of_http(&parts.headers, &parts.extensions, &api.handle)?;
+        let body = json_body(api, api.wire_bytes_max(), &parts, body, &mut context).await?;
         fields::check_query(&parts.uri)?;
         Ok((context, SetBody::parse(&body)?))
     };

@@ -13,6 +13,7 @@ use hyper::body::Incoming;
 use kvorum_api::audit::Subject;
 use kvorum_api::context::Context;
 use kvorum_api::errors::RequestError;
+use kvorum_api::excerpt::{excerpt, of_json_error};
 use kvorum_api::member::{MemberApi, WIRE_OVERHEAD_BYTES};
 use kvorum_api::names::{leader_name, other_names, state_name};
 use kvorum_api::rpc;
@@ -26,9 +27,9 @@ use tonic::body::Body;
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status};
 
-use super::{check_key, compat_status, fields, value_of, with_limit};
+use super::{check_key, compat_status, fields, json_body, value_of, with_limit};
 use crate::answers::json_response;
-use crate::bodies::{Failed, body_within};
+use crate::bodies::Failed;
 
 /// The gRPC service `kv.KVStore`.
 #[derive(Clone, Debug)]
@@ -188,7 +189,7 @@ impl BatchOperation {
                 range: KeyRange::point(key.clone()),
                 prev_kv: false,
             }),
-            kind => return Err(format!("type `{kind}` is neither `put` nor `delete`")),
+            kind => return Err(format!("type `{}` is neither `put` nor `delete`", excerpt(&kind))),
         };
         Ok((key, op))
     }
@@ -198,8 +199,12 @@ impl BatchOperation {
 /// key is kept, because a transaction must not write a key twice.
 fn folded(body: &[u8]) -> Result<(usize, Vec<RequestOp>), Status> {
     let invalid = |text: String| Status::invalid_argument(text);
-    let body: BatchBody = serde_json::from_slice(body)
-        .map_err(|error| invalid(format!("the body is not JSON with operations: {error}")))?;
+    let body: BatchBody = serde_json::from_slice(body).map_err(|error| {
+        invalid(format!(
+            "the body is not JSON with operations: {}",
+            of_json_error(&error)
+        ))
+    })?;
     let count = body.operations.len();
     if count > BATCH_OPERATIONS_MAX {
         return Err(invalid(format!(
@@ -226,15 +231,13 @@ pub(crate) async fn rest_batch(
 ) -> Result<http::Response<Body>, Failed> {
     let (parts, body) = request.into_parts();
     let parsed = async {
-        let context = Context {
+        let mut context = Context {
             txn_ops_max: Some(BATCH_OPERATIONS_MAX),
             ..Context::of_http(&parts.headers, &parts.extensions, &api.handle)?
         };
-        // Require a token before reading the body. The keys are not known yet, so the audit subject is `Nothing`.
-        api.require_token(&context, Subject::Nothing)?;
         // Allow twice the request size limit, to leave room for JSON syntax and base64 (which adds a third).
         let bytes_max = 2 * api.handle.limits().request_bytes_max + WIRE_OVERHEAD_BYTES;
-        let body = body_within(api, bytes_max, body, &context).await?;
+        let body = json_body(api, bytes_max, &parts, body, &mut context).await?;
         crate::precondition::refuse_any(&parts.headers)?;
         fields::check_query(&parts.uri)?;
         Ok((context, folded(&body)?))

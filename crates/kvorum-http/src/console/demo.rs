@@ -127,7 +127,7 @@ impl Controls {
             (_, "members") => failure(StatusCode::METHOD_NOT_ALLOWED, "only GET is allowed here"),
             _ => failure(StatusCode::NOT_FOUND, "the demo has no such route"),
         };
-        discard_body(request).await;
+        discard_body(request);
         response
     }
 

@@ -209,7 +209,7 @@ impl Ui {
         let admitted = match self.callers.check(request.headers()) {
             Ok(admitted) => admitted,
             Err(why) => {
-                discard_body(request).await;
+                discard_body(request);
                 return not_applied(plain(403, why));
             }
         };
@@ -217,7 +217,7 @@ impl Ui {
         if let Some(rest) = path.strip_prefix(VIA) {
             let (address, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
             if let Some(refusal) = self.refusal(address, request.method(), path) {
-                discard_body(request).await;
+                discard_body(request);
                 return refusal;
             }
             let headers = forwarded_headers(request.headers(), may_borrow);
@@ -227,7 +227,7 @@ impl Ui {
                 .await;
         }
         if admitted == Admitted::WhileLoginIsRequired && self.shared.is_open_to_all().await {
-            discard_body(request).await;
+            discard_body(request);
             return not_applied(plain(403, NO_SECRET));
         }
         if let Some((controls, path)) = self.demo.as_ref().zip(path.strip_prefix(demo::PREFIX)) {

@@ -16,7 +16,7 @@ use tonic::Status;
 use tonic::body::Body;
 
 use super::{Caller, Gateway, Method, json};
-use crate::calls::{PREFIX_BYTES, check, framed};
+use crate::calls::{PREFIX_BYTES, check};
 
 /// The fields of an incomplete message are converted once they have this many bytes.
 const BATCH_BYTES: usize = 16 * 1024;
@@ -32,14 +32,14 @@ pub(super) async fn reserve(budget: &Budget, bytes: usize) -> Result<Reserved, S
 }
 
 impl Gateway {
-    /// Calls a method. Fails if the service refuses the call before it responds.
+    /// Calls a method with framed requests. Fails if the service refuses the call before it responds.
     pub(super) async fn start(
         &self,
         method: &Method,
         caller: Caller,
-        requests: impl Stream<Item = DynamicMessage> + Send + 'static,
+        requests: impl Stream<Item = Bytes> + Send + 'static,
     ) -> Result<Responses, Status> {
-        let frames = requests.map(|message| Ok::<_, Status>(Frame::data(framed(&message))));
+        let frames = requests.map(|message| Ok::<_, Status>(Frame::data(message)));
         let requests = Body::new(StreamBody::new(frames));
         let call = caller
             .of_service
@@ -277,9 +277,11 @@ fn complete_fields(data: &[u8]) -> (usize, usize) {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
+    use kvorum_api::methods::request_limits::Lists;
     use prost_reflect::DescriptorPool;
 
     use super::*;
+    use crate::calls::framed;
 
     #[tokio::test]
     async fn the_json_does_not_depend_on_the_frames() {
@@ -300,7 +302,7 @@ mod tests {
         ];
         let wire = texts
             .iter()
-            .flat_map(|text| framed(&json::read(&descriptor, text.as_bytes()).unwrap()));
+            .flat_map(|text| framed(&json::read(&descriptor, text.as_bytes(), Lists::Flat, 100).unwrap()));
         let wire: Vec<u8> = wire.collect();
         for frame_bytes in [3, 1000, 20_000, wire.len()] {
             let open = || {

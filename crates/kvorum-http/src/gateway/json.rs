@@ -7,37 +7,63 @@
 //! serde_json limits nesting to 128 levels. Unknown fields have no such limit, because they are skipped without
 //! recursion.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::fmt;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use kvorum_api::excerpt::of_json_error;
+use kvorum_api::methods::request_limits::Lists;
 use prost_reflect::{DeserializeOptions, DynamicMessage, Kind, MessageDescriptor, SerializeOptions};
-use serde::de::{DeserializeSeed, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use serde::de::{DeserializeSeed, Error, IgnoredAny, MapAccess, SeqAccess, Unexpected, Visitor};
 use serde_json::Deserializer;
 use tonic::Status;
 
-/// Parses the message at the beginning of `json` and ignores the rest. Empty input is an empty message.
-pub(super) fn read(descriptor: &MessageDescriptor, json: &[u8]) -> Result<DynamicMessage, Status> {
+/// Parses the message at the beginning of `json` and ignores the rest. Empty input is an empty message. Its `lists` may have
+/// `elements_max` elements together.
+pub(super) fn read(
+    descriptor: &MessageDescriptor,
+    json: &[u8],
+    lists: Lists,
+    elements_max: usize,
+) -> Result<DynamicMessage, Status> {
     if json.iter().all(u8::is_ascii_whitespace) {
         return Ok(DynamicMessage::new(descriptor.clone()));
     }
-    let refused = |error: serde_json::Error| {
-        Status::invalid_argument(format!("the body is not a {}: {error}", descriptor.name()))
+    let elements = Cell::new(0);
+    let refused = |error: serde_json::Error| match elements.get() > elements_max {
+        true => lists.too_long(),
+        false => Status::invalid_argument(format!(
+            "the body is not a {}: {}",
+            descriptor.name(),
+            of_json_error(&error)
+        )),
     };
+    let screen = Screen {
+        message: Some(descriptor.clone()),
+        elements: &elements,
+        elements_max,
+    };
+    screen
+        .deserialize(&mut Deserializer::from_slice(json))
+        .map_err(refused)?;
+
     let options = DeserializeOptions::new().deny_unknown_fields(false);
     let mut deserializer = Deserializer::from_slice(json);
-    let message = DynamicMessage::deserialize_with_options(descriptor.clone(), &mut deserializer, &options);
-    let message = message.map_err(refused)?;
-    // The parser above accepts duplicate fields, so scan the JSON again to reject them.
-    let once = OnlyOnce(descriptor.clone()).deserialize(&mut Deserializer::from_slice(json));
-    once.map_err(refused)?;
-    Ok(message)
+    DynamicMessage::deserialize_with_options(descriptor.clone(), &mut deserializer, &options).map_err(refused)
 }
 
-/// Checks a message's JSON for duplicate fields. All other errors are left to the parser.
-struct OnlyOnce(MessageDescriptor);
+/// Checks a message or a list for what the parser accepts: duplicate fields, and any number of elements. It builds nothing.
+#[derive(Clone)]
+struct Screen<'a> {
+    /// The type of the message, or of the list's elements. `None` for a list of strings or numbers.
+    message: Option<MessageDescriptor>,
+    /// The elements of all lists so far.
+    elements: &'a Cell<usize>,
+    elements_max: usize,
+}
 
-impl<'de> DeserializeSeed<'de> for OnlyOnce {
+impl<'de> DeserializeSeed<'de> for Screen<'_> {
     type Value = ();
 
     fn deserialize<D: serde::Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
@@ -45,28 +71,43 @@ impl<'de> DeserializeSeed<'de> for OnlyOnce {
     }
 }
 
-impl<'de> Visitor<'de> for OnlyOnce {
+impl<'de> Visitor<'de> for Screen<'_> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "a {}", self.0.name())
+        write!(
+            f,
+            "a {}",
+            self.message.as_ref().map_or("list", |message| message.name())
+        )
     }
 
     fn visit_unit<E>(self) -> Result<(), E> {
         Ok(())
     }
 
-    /// Checks each message in a JSON array for duplicate fields.
-    fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<(), A::Error> {
-        while elements.next_element_seed(OnlyOnce(self.0.clone()))?.is_some() {}
+    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<(), A::Error> {
+        let mut next = || match self.message {
+            Some(_) => list.next_element_seed(self.clone()),
+            None => list.next_element::<IgnoredAny>().map(|element| element.map(drop)),
+        };
+        while next()?.is_some() {
+            self.elements.update(|elements| elements + 1);
+            if self.elements.get() > self.elements_max {
+                return Err(A::Error::custom("too many elements"));
+            }
+        }
         Ok(())
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<(), A::Error> {
+        let Some(message) = &self.message else {
+            return Err(A::Error::invalid_type(Unexpected::Map, &self));
+        };
         let mut seen = BTreeSet::new();
         while let Some(name) = fields.next_key::<String>()? {
-            let field = self.0.get_field_by_json_name(&name);
-            let Some(field) = field.or_else(|| self.0.get_field_by_name(&name)) else {
+            let field = message.get_field_by_json_name(&name);
+            let Some(field) = field.or_else(|| message.get_field_by_name(&name)) else {
                 fields.next_value::<IgnoredAny>()?;
                 continue;
             };
@@ -75,10 +116,10 @@ impl<'de> Visitor<'de> for OnlyOnce {
                     "the field `{name}` is given twice"
                 )));
             }
+            let within = |message| Screen { message, ..self };
             match field.kind() {
-                Kind::Message(descriptor) if !field.is_map() => {
-                    fields.next_value_seed(OnlyOnce(descriptor))?
-                }
+                Kind::Message(inner) if !field.is_map() => fields.next_value_seed(within(Some(inner)))?,
+                _ if field.is_list() => fields.next_value_seed(within(None))?,
                 _ => drop(fields.next_value::<IgnoredAny>()?),
             }
         }
@@ -194,6 +235,29 @@ mod tests {
     fn descriptor(name: &str) -> MessageDescriptor {
         let pool = DescriptorPool::decode(kvorum_proto::DESCRIPTORS).unwrap();
         pool.get_message_by_name(name).unwrap()
+    }
+
+    fn read(descriptor: &MessageDescriptor, json: &[u8]) -> Result<DynamicMessage, Status> {
+        super::read(descriptor, json, Lists::OfTxn, 3)
+    }
+
+    #[test]
+    fn the_elements_of_all_lists_count_together() {
+        for (name, json) in [
+            (
+                "TxnRequest",
+                r#"{"compare":[{}],"success":[{"request_txn":{"failure":[{}MORE]}}]}"#,
+            ),
+            (
+                "WatchRequest",
+                r#"{"create_request":{"filters":[0,1,0MORE]},"unknown":[1,2,3,4]}"#,
+            ),
+        ] {
+            let descriptor = descriptor(&format!("etcdserverpb.{name}"));
+            read(&descriptor, json.replace("MORE", "").as_bytes()).unwrap();
+            let refusal = read(&descriptor, json.replace("MORE", ",null").as_bytes()).unwrap_err();
+            assert_eq!(refusal.message(), Lists::OfTxn.too_long().message());
+        }
     }
 
     /// Parses `json`, converts the message back to JSON, and compares the result with `expected`.

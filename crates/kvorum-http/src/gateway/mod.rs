@@ -19,6 +19,7 @@ mod websocket;
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use http::header::{CONTENT_TYPE, WWW_AUTHENTICATE};
 use http::uri::PathAndQuery;
 use http::{HeaderValue, Method as HttpMethod, Request, Response, StatusCode};
@@ -27,11 +28,12 @@ use http_body_util::{Full, StreamBody};
 use hyper::body::Incoming;
 use kvorum_api::context::Context;
 use kvorum_api::grpc::routes::Services;
-use kvorum_api::member::{MemberApi, WIRE_OVERHEAD_BYTES};
+use kvorum_api::member::MemberApi;
 use kvorum_api::memory::WholeFrames;
+use kvorum_api::methods::request_limits::Lists;
 use kvorum_api::methods::{METHODS, MethodInfo};
 use kvorum_proto::{OUTCOME, Outcome};
-use prost_reflect::{DescriptorPool, DynamicMessage, MethodDescriptor};
+use prost_reflect::{DescriptorPool, MethodDescriptor};
 use serde_json::json;
 use tokio_stream::{Stream, StreamExt};
 use tonic::body::Body;
@@ -39,7 +41,7 @@ use tonic::{Code, Status};
 
 pub(crate) use self::websocket::asks_for_websocket;
 use crate::answers::{holding, http_status};
-use crate::bodies::{Failed, body_within, discard_body};
+use crate::bodies::{Failed, LATE, body_within, discard_body};
 use crate::{calls, precondition};
 
 /// The path prefix of the gateway.
@@ -68,6 +70,18 @@ struct Method {
     is_write: bool,
     /// Whether many streams get the same responses.
     is_watch: bool,
+    /// Maximum size of a request in JSON, in bytes.
+    body_bytes_max: usize,
+    lists: Lists,
+    elements_max: usize,
+}
+
+impl Method {
+    /// Converts a request to a gRPC frame, which is far smaller than the parsed message.
+    fn frame_of(&self, json: &[u8]) -> Result<Bytes, Status> {
+        let message = json::read(&self.descriptor.input(), json, self.lists, self.elements_max)?;
+        Ok(calls::framed(&message))
+    }
 }
 
 /// The caller, and how its responses reach it.
@@ -110,6 +124,10 @@ impl Gateway {
                 .expect("every method of the table is in the proto files"),
             is_write: row.is_write,
             is_watch: row.service == "etcdserverpb.Watch",
+            // This leaves room for field names, white space and base64, which adds a third.
+            body_bytes_max: 2 * row.message_bytes_max(api.wire_bytes_max()),
+            lists: row.lists,
+            elements_max: row.lists.elements_max(&api.handle.limits()),
         };
         let methods = routes().map(|(path, row)| (path, method(row))).collect();
         Gateway(Arc::new(Inner {
@@ -125,7 +143,7 @@ impl Gateway {
             .strip_prefix(PREFIX)
             .and_then(|path| self.0.methods.get(path));
         let Some(method) = method else {
-            discard_body(request).await;
+            discard_body(request);
             return refusal(Status::not_found("Not Found"));
         };
         let upgrade = websocket::Upgrade::of(&mut request);
@@ -139,7 +157,7 @@ impl Gateway {
         if method.is_write
             && let Err(status) = precondition::refuse_any(request.headers())
         {
-            discard_body(request).await;
+            discard_body(request);
             return refusal(status);
         }
         let caller = Caller {
@@ -160,6 +178,11 @@ impl Gateway {
                 *response.status_mut() = StatusCode::PAYLOAD_TOO_LARGE;
                 response
             }
+            Err(Failed::BodyLate) => {
+                let mut response = refusal(not_applied(Status::deadline_exceeded(LATE)));
+                *response.status_mut() = StatusCode::REQUEST_TIMEOUT;
+                response
+            }
             Err(Failed::Status(status)) => refusal(status),
             Err(Failed::Precondition) => unreachable!("the gateway checks no precondition"),
         }
@@ -176,30 +199,24 @@ impl Gateway {
             let requests = stream::Source::Body(body);
             return Ok(stream::respond(self.stream(method, caller, requests).await));
         }
-        let context = Context::of_http(&head.headers, &head.extensions, &self.0.api.handle)?;
-        let body = body_within(&self.0.api, self.body_bytes_max(), body, &context).await;
+        let mut context = Context::of_http(&head.headers, &head.extensions, &self.0.api.handle)?;
+        let body = body_within(&self.0.api, method.body_bytes_max, &head, body, &mut context).await;
         let refused = |failed: Failed| match method.is_write {
             true => failed.mark(Outcome::NotApplied),
             false => failed,
         };
         let body = body.map_err(refused)?;
-        let message =
-            json::read(&method.descriptor.input(), &body).map_err(|status| refused(status.into()))?;
+        let message = method.frame_of(&body).map_err(|status| refused(status.into()))?;
+        // Free the body before the call, so that a large request is not held in memory twice.
+        drop(body);
         if method.descriptor.is_server_streaming() {
             let requests = stream::Source::One(message);
             return Ok(stream::respond(self.stream(method, caller, requests).await));
         }
-        // Free the body before the call, so that a large request is not held in memory twice.
-        drop(body);
         Ok(self.unary(method, caller, message).await?)
     }
 
-    async fn unary(
-        &self,
-        method: &Method,
-        caller: Caller,
-        message: DynamicMessage,
-    ) -> Result<Response<Body>, Status> {
+    async fn unary(&self, method: &Method, caller: Caller, message: Bytes) -> Result<Response<Body>, Status> {
         let mut responses = self.start(method, caller, tokio_stream::once(message)).await?;
         let held = responses.held.take();
         let first = responses.next().await?;
@@ -217,22 +234,16 @@ impl Gateway {
         };
         Ok(holding(response, held))
     }
-
-    /// Maximum size of a JSON request, in bytes. It is twice the limit for a protobuf request, to allow for field
-    /// names, white space and base64 (which adds a third).
-    fn body_bytes_max(&self) -> usize {
-        2 * (self.0.api.handle.limits().request_bytes_max + WIRE_OVERHEAD_BYTES)
-    }
 }
 
 /// A JSON response whose length is not known in advance.
 fn in_pieces(
-    first: bytes::Bytes,
-    rest: impl Stream<Item = Result<bytes::Bytes, Status>> + Send + 'static,
+    first: Bytes,
+    rest: impl Stream<Item = Result<Bytes, Status>> + Send + 'static,
 ) -> Response<Body> {
     let pieces = tokio_stream::once(Ok(first)).chain(rest);
     let frames = pieces.map(|piece| piece.map(Frame::data));
-    in_json(StatusCode::OK, bytes::Bytes::new()).map(|_| Body::new(StreamBody::new(frames)))
+    in_json(StatusCode::OK, Bytes::new()).map(|_| Body::new(StreamBody::new(frames)))
 }
 
 /// The body of an error, as in etcd. The field `error` is for clients that were written for etcd before 3.6.
@@ -276,7 +287,7 @@ fn note_status(response: &mut Response<Body>, status: &Status) {
     }
 }
 
-fn in_json(status: StatusCode, text: bytes::Bytes) -> Response<Body> {
+fn in_json(status: StatusCode, text: Bytes) -> Response<Body> {
     let mut response = Response::new(Body::new(Full::new(text)));
     *response.status_mut() = status;
     response

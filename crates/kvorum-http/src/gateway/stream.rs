@@ -9,7 +9,6 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use kvorum_api::memory::budget::{Budget, Held, Reserved};
 use kvorum_api::memory::{ClientMemory, PIECE_BYTES, encodings};
-use prost_reflect::{DynamicMessage, MessageDescriptor};
 use serde_json::json;
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
@@ -17,7 +16,7 @@ use tonic::body::Body;
 use tonic::{Code, Status};
 
 use super::codec::{Responses, reserve};
-use super::json::{self, Objects};
+use super::json::Objects;
 use super::{Caller, Gateway, Method, error_body, gateway_status, in_json, in_pieces, note_status};
 use crate::answers::holding;
 
@@ -31,8 +30,8 @@ const LINE_END: &[u8] = b"}\n";
 
 /// The source of a stream's requests.
 pub(super) enum Source {
-    /// A single request.
-    One(DynamicMessage),
+    /// The frame of a single request.
+    One(Bytes),
     /// An HTTP body.
     Body(Incoming),
     /// The messages of a websocket.
@@ -195,9 +194,9 @@ impl Gateway {
             Source::One(message) => self.start(method, caller, tokio_stream::once(message)).await?,
             source => {
                 let (requests, receiver) = mpsc::channel(REQUESTS_WAITING_MAX);
-                let (input, bytes_max) = (method.descriptor.input(), self.body_bytes_max());
+                let reading = method.clone();
                 tokio::spawn(async move {
-                    let read = read(source, &input, bytes_max, &requests);
+                    let read = read(source, &reading, &requests);
                     tokio::select! {
                         result = read => if let Err(status) = result {
                             // Sending fails only if the response stream has already ended.
@@ -242,18 +241,13 @@ impl Gateway {
 }
 
 /// Parses requests and passes them to the service until the source ends.
-async fn read(
-    source: Source,
-    input: &MessageDescriptor,
-    bytes_max: usize,
-    requests: &mpsc::Sender<DynamicMessage>,
-) -> Result<(), Status> {
-    let mut objects = Objects::new(bytes_max);
+async fn read(source: Source, method: &Method, requests: &mpsc::Sender<Bytes>) -> Result<(), Status> {
+    let mut objects = Objects::new(method.body_bytes_max);
     let mut source = source;
     while let Some(piece) = next_piece(&mut source).await? {
         objects.push(&piece);
         while let Some(object) = objects.next()? {
-            if requests.send(json::read(input, &object)?).await.is_err() {
+            if requests.send(method.frame_of(&object)?).await.is_err() {
                 return Ok(());
             }
         }

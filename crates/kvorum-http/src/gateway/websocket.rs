@@ -4,6 +4,8 @@
 //! An authentication token is sent as `Sec-WebSocket-Protocol: Bearer, TOKEN`, because a web page cannot set other
 //! headers when it opens a websocket. [`crate::rest`] checks the `Origin` header before a request reaches this module.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use futures_util::stream::SplitSink;
 use futures_util::{SinkExt, StreamExt};
@@ -19,8 +21,10 @@ use hyper_util::rt::TokioIo;
 use kvorum_api::activity::for_same_client;
 use kvorum_api::context::credentials::BEARER;
 use kvorum_api::memory::PIECE_BYTES;
+use kvorum_api::methods::request_limits::STREAMED_BYTES_MAX;
 use tokio::sync::mpsc;
 use tokio_tungstenite::WebSocketStream;
+use tokio_tungstenite::tungstenite::Error as SocketError;
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 use tokio_tungstenite::tungstenite::protocol::frame::Frame;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::{CloseCode, Data, OpCode};
@@ -29,12 +33,14 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::metadata::MetadataValue;
 
-use super::json;
 use super::stream::{Source, error_line, is_of_client};
 use super::{Caller, Gateway, Method};
 
 /// A longer message is sent in fragments, because the websocket library keeps a buffer of its largest frame.
 const FRAGMENT_BYTES: usize = 16 * 1024;
+/// The largest message of a client. The library reads it whole before its sender is checked, and outside of the memory for uploads.
+const MESSAGE_BYTES_MAX: usize = 2 * STREAMED_BYTES_MAX;
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A valid request to open a websocket.
 pub(super) struct Upgrade {
@@ -85,7 +91,7 @@ impl Upgrade {
         tokio::spawn(for_same_client(async move {
             // An error means that the client has closed the connection.
             if let Ok(upgraded) = upgraded.await {
-                let bytes_max = gateway.body_bytes_max();
+                let bytes_max = method.body_bytes_max.min(MESSAGE_BYTES_MAX);
                 let config = WebSocketConfig::default()
                     .read_buffer_size(PIECE_BYTES)
                     .max_message_size(Some(bytes_max))
@@ -129,17 +135,18 @@ async fn serve_websocket(gateway: &Gateway, method: &Method, caller: Caller, soc
     let (to_client, mut from_client) = socket.split();
     let (pieces, source) = mpsc::channel(1);
     let listening = async {
-        while let Some(Ok(message)) = from_client.next().await {
-            let piece: Bytes = match message {
+        while let Some(message) = from_client.next().await {
+            let piece: Bytes = match message? {
                 Message::Text(text) => text.into(),
                 Message::Binary(bytes) => bytes,
-                Message::Close(_) => return,
+                Message::Close(_) => break,
                 // The websocket library handles pings, pongs and raw frames.
                 Message::Ping(_) | Message::Pong(_) | Message::Frame(_) => continue,
             };
             // An error means that the call accepts no more requests. Keep reading, so that a close still ends the call.
             let _ = pieces.send(piece).await;
         }
+        Ok::<(), SocketError>(())
     };
     let mut client = Client(to_client);
     let answering = async {
@@ -155,9 +162,17 @@ async fn serve_websocket(gateway: &Gateway, method: &Method, caller: Caller, soc
         // The call has already ended, so a failure to send the close frame is harmless.
         let _ = client.0.send(Message::Close(Some(close))).await;
     };
-    tokio::select! {
-        () = listening => {}
-        () = answering => {}
+    let heard = tokio::select! {
+        heard = listening => heard,
+        () = answering => return,
+    };
+    if let Err(SocketError::Capacity(error)) = heard {
+        let close = CloseFrame {
+            code: CloseCode::Size,
+            reason: format!("{error}; send a large request with POST").into(),
+        };
+        // The connection ends anyway, also if the client does not read.
+        let _ = tokio::time::timeout(CLOSE_TIMEOUT, client.0.send(Message::Close(Some(close)))).await;
     }
 }
 
@@ -188,7 +203,7 @@ impl Client {
             };
             // Further messages would fill the channel, and hide a close behind them.
             drop(source);
-            let message = json::read(&descriptor.input(), &piece)?;
+            let message = method.frame_of(&piece)?;
             match descriptor.is_server_streaming() {
                 true => gateway.stream(method, caller, Source::One(message)).await?,
                 false => gateway.unary(method, caller, message).await?,

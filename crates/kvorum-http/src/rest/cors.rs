@@ -26,7 +26,7 @@ const HEADERS: &str = "content-type, authorization, kvorum-session, kvorum-consi
     kvorum-include-leased, token, grpc-metadata-token, grpc-metadata-kvorum-status-login, if-match, if-none-match, \
     last-event-id, idempotency-key";
 /// Response headers that pages may read from `/v1`.
-const EXPOSED_BY_V1: &str = "kvorum-outcome, kvorum-revision, etag";
+const EXPOSED_BY_V1: &str = "kvorum-outcome, kvorum-revision, etag, retry-after";
 /// How long a browser may cache the response to a preflight request, in seconds.
 const MAX_AGE: &str = "600";
 

@@ -5,6 +5,7 @@ use std::fmt::Display;
 use http::header::{RETRY_AFTER, WWW_AUTHENTICATE};
 use http::{HeaderValue, Response, StatusCode};
 use kvorum_api::errors::RequestError;
+use kvorum_api::excerpt::bounded;
 use kvorum_model::Revision;
 use kvorum_proto::{EtcdError, OUTCOME, Outcome, Reason};
 use tonic::body::Body;
@@ -26,10 +27,12 @@ pub(crate) enum Kind {
     LeaseNotFound,
     NoSuchRoute,
     MethodNotAllowed,
+    BodyLate,
     LockHeld,
     Compacted,
     ConditionFailed,
     TooLarge,
+    Misdirected,
     KeyReused,
     Overloaded,
     Internal,
@@ -40,7 +43,7 @@ pub(crate) enum Kind {
 }
 
 /// The HTTP status and the code of each kind.
-const KINDS: [(Kind, u16, &str); 20] = [
+const KINDS: [(Kind, u16, &str); 22] = [
     (Kind::Invalid, 400, "invalid"),
     (Kind::FutureRevision, 400, "future-revision"),
     (Kind::AuthenticationOff, 400, "authentication-off"),
@@ -50,10 +53,12 @@ const KINDS: [(Kind, u16, &str); 20] = [
     (Kind::LeaseNotFound, 404, "lease-not-found"),
     (Kind::NoSuchRoute, 404, "no-such-route"),
     (Kind::MethodNotAllowed, 405, "method-not-allowed"),
+    (Kind::BodyLate, 408, "body-late"),
     (Kind::LockHeld, 409, "lock-held"),
     (Kind::Compacted, 410, "compacted"),
     (Kind::ConditionFailed, 412, "condition-failed"),
     (Kind::TooLarge, 413, "too-large"),
+    (Kind::Misdirected, 421, "misdirected"),
     (Kind::KeyReused, 422, "idempotency-key-reused"),
     (Kind::Overloaded, 429, "overloaded"),
     (Kind::Internal, 500, "internal"),
@@ -70,7 +75,7 @@ const LOG_IN: &str =
     "send `Authorization: Bearer TOKEN` with a valid API token, or a new one from POST /v1/login";
 const NEW_LEASE: &str = "the lease has expired or was revoked, so grant a new one";
 const OTHER_MEMBER: &str = "try again, preferably at another member";
-const SMALLER: &str = "send less data, or raise --request-bytes-max (with etcd's flags: --max-request-bytes)";
+const SMALLER: &str = "send less data";
 
 /// The kinds of etcd's errors, and their advice. Only their texts identify them.
 #[rustfmt::skip]
@@ -103,6 +108,8 @@ pub(crate) struct Failure {
     message: String,
     /// More fields of the JSON body, each after a comma.
     fields: String,
+    /// The error of etcd that this failure reports.
+    of_etcd: Option<EtcdError>,
     outcome: Outcome,
     /// The revision at which a key was missing, a condition was false, or a transaction has run.
     revision: Option<Revision>,
@@ -115,6 +122,7 @@ impl Failure {
             kind,
             message: message.into(),
             fields: String::new(),
+            of_etcd: None,
             outcome: Outcome::NotApplied,
             revision: None,
         }
@@ -144,7 +152,7 @@ impl Failure {
         }
     }
 
-    pub(super) fn with_outcome(self, outcome: Outcome) -> Failure {
+    pub(crate) fn with_outcome(self, outcome: Outcome) -> Failure {
         Failure { outcome, ..self }
     }
 
@@ -152,6 +160,14 @@ impl Failure {
     pub(super) fn with_field(mut self, name: &str, value: impl Display) -> Failure {
         self.fields += &format!(r#","{name}":{value}"#);
         self
+    }
+
+    pub(super) fn is(&self, error: EtcdError) -> bool {
+        self.of_etcd == Some(error)
+    }
+
+    pub(super) fn with_message(self, message: String) -> Failure {
+        Failure { message, ..self }
     }
 
     /// For the failure of a step that comes before the request's write.
@@ -167,7 +183,7 @@ impl Failure {
 
     pub(super) fn to_json(&self, is_write: bool) -> String {
         let (_, code) = self.status_and_code();
-        let message = json::escaped(&self.message);
+        let message = json::escaped(&bounded(&self.message));
         let outcome = match is_write {
             true => format!(r#","outcome":"{}""#, self.outcome.as_str()),
             false => String::new(),
@@ -205,9 +221,12 @@ impl From<Status> for Failure {
             .iter()
             .fold(text, |text, prefix| text.strip_prefix(prefix).unwrap_or(text));
         let failure = match OF_ETCD.iter().find(|(error, ..)| error.is_in(text)) {
-            Some((_, kind, advice)) => {
+            Some((error, kind, advice)) => {
                 let cause = cause.strip_suffix("; try again").unwrap_or(cause);
-                Failure::new(*kind, format!("{cause}; {advice}"))
+                Failure {
+                    of_etcd: Some(*error),
+                    ..Failure::new(*kind, format!("{cause}; {advice}"))
+                }
             }
             None => Failure::new(kind_of(&status), cause),
         };
@@ -236,6 +255,7 @@ impl From<Failed> for Failure {
                 Kind::TooLarge,
                 format!("the body is larger than {bytes_max} bytes; {SMALLER}"),
             ),
+            Failed::BodyLate => Failure::new(Kind::BodyLate, crate::bodies::LATE),
             Failed::Precondition => Failure::new(Kind::ConditionFailed, crate::precondition::FALSE),
         }
     }
@@ -244,7 +264,9 @@ impl From<Failed> for Failure {
 /// The kind of an error that kvorum has worded itself. Such a text has its own advice.
 fn kind_of(status: &Status) -> Kind {
     match Reason::of(status) {
-        Some(Reason::WritesElsewhere | Reason::OnlyLocalReads) => return Kind::NotPrimary,
+        Some(Reason::WritesElsewhere | Reason::StandbyOfEtcd | Reason::OnlyLocalReads) => {
+            return Kind::NotPrimary;
+        }
         Some(Reason::KeyReused) => return Kind::KeyReused,
         Some(Reason::NoNewKeys) => return Kind::NoNewKeys,
         Some(Reason::ReadsCompacted) => return Kind::Compacted,

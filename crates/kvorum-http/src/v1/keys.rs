@@ -26,7 +26,7 @@ const EXPIRING_ATTEMPTS: usize = 3;
 
 pub(super) async fn get(call: &Call<'_>) -> Answer {
     call.query.allow_only(Route::Get.parameters())?;
-    let precondition = Precondition::of(&call.head.headers)?;
+    let precondition = Precondition::of_read(&call.head.headers)?;
     let request = RangeRequest {
         range: KeyRange::point(key_of(call)?),
         revision: call.query.positive("revision")?.unwrap_or(0),

@@ -4,6 +4,7 @@ use std::fmt;
 
 use http::StatusCode;
 use kvorum_api::errors::unexpected_reply;
+use kvorum_api::excerpt::excerpt;
 use kvorum_api::rpc;
 use kvorum_model::{Command, Reply};
 use kvorum_proto::etcdserverpb as pb;
@@ -34,7 +35,8 @@ impl LeaseId {
         match u64::from_str_radix(&text, 16) {
             Ok(id) if id != 0 && !text.starts_with('+') => Ok(LeaseId(id as i64)),
             _ => Err(Failure::invalid(format!(
-                "`{text}` is not a lease ID; send the `id` that POST /v1/leases has returned"
+                "`{}` is not a lease ID; send the `id` that POST /v1/leases has returned",
+                excerpt(&text)
             ))),
         }
     }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use kvorum_api::excerpt::excerpt;
 use kvorum_model::limits::LEASE_TTL_S_MAX;
 use kvorum_model::units::{parse_duration, parse_seconds};
 
@@ -77,7 +78,8 @@ impl Query {
         match parse(&text) {
             Some(parsed) => Ok(Some(parsed)),
             None => Err(Failure::invalid(format!(
-                "`{name}` is `{text}`, but must be {expected}"
+                "`{name}` is `{}`, but must be {expected}",
+                excerpt(&text)
             ))),
         }
     }

@@ -8,11 +8,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::HeaderValue;
 use http::header::{ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_ORIGIN, ORIGIN};
+use kvorum_api::context::outcome_of_early_refusal;
 use kvorum_api::grpc::routes::{Answering, Rest, Routes, RoutesBuilder};
 use kvorum_api::grpc::service::{Answer, Service};
 use kvorum_api::port::http::{HttpLimits, HttpServer, Phase};
-use kvorum_api::port::plain;
 use kvorum_api::port::sockets::Socket;
+use kvorum_api::port::{Unrouted, plain, typed};
 use kvorum_datadir::StartError;
 use kvorum_proto::Outcome;
 use kvorum_proto::kvorum::v1::{Adoption, Frame, Hello, IntroduceRequest, IntroduceResponse};
@@ -213,14 +214,18 @@ impl Rest for PeerPort {
         let is_local = query.split('&').any(|pair| pair == "serializable=true");
         let response = match request.uri().path().trim_end_matches('/') {
             "/livez" => plain(200, "ok\n"),
-            "/health" if is_local => plain(200, r#"{"health":"true","reason":""}"#),
+            "/health" if is_local => health(200, ""),
+            "/health" => health(503, &self.why()),
             // Alerts must fire if all members wait.
             "/metrics" => plain(
                 200,
                 "# TYPE etcd_server_has_leader gauge\netcd_server_has_leader 0\n",
             ),
             "/status" if request.headers().contains_key(ORIGIN) => status_for_other_origins(request.method()),
-            _ => plain(503, self.why() + "\n"),
+            _ => {
+                let outcome = outcome_of_early_refusal(request.headers());
+                Unrouted::Unavailable.refuse(request, &self.why(), outcome)
+            }
         };
         Box::pin(std::future::ready(response))
     }
@@ -240,6 +245,11 @@ fn status_for_other_origins(method: &http::Method) -> http::Response<tonic::body
         HeaderValue::from_static("authorization, grpc-timeout"),
     );
     response
+}
+
+fn health(status: u16, reason: &str) -> http::Response<tonic::body::Body> {
+    let body = serde_json::json!({ "health": (status == 200).to_string(), "reason": reason });
+    typed(status, "application/json", body.to_string())
 }
 
 /// Serves duplicates of the sockets, so that the running member can take the originals.

@@ -4,13 +4,14 @@
 use super::Reason;
 
 /// A refusal may have the words of two reasons. The first one counts.
-const WORDS: [(Reason, &str); 11] = [
+const WORDS: [(Reason, &str); 12] = [
     (Reason::SessionExpired, "session expired"),
     (Reason::TooFewMembers, "too few members answer"),
     (Reason::TokenNeeded, "kvorum: authentication is on"),
     (Reason::AnswerTooLarge, "answer is too large"),
     (Reason::OnlyLocalReads, "a serializable read still works"),
     (Reason::WritesElsewhere, " go to site "),
+    (Reason::StandbyOfEtcd, "this cluster is a standby of etcd"),
     (Reason::PeerPort, "this is a member's peer port"),
     (Reason::TlsNeeded, "this port speaks TLS"),
     (Reason::KeyReused, "idempotency key was used"),

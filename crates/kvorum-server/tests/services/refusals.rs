@@ -71,7 +71,7 @@ const WRITES: [(Obstacle, [u16; 8], Outcome, &str); 15] = {
         (Write(WriteFailure::Overloaded), [ 8,  8,  8, 429, 429, 429, 429, 429], NotApplied, "too many requests"),
         (Write(WriteFailure::NoSpace),    [ 8,  8,  0, 429, 507, 429, 429, 429], NotApplied, "database space exceeded"),
         (SoftQuota,                       [ 8,  8,  0, 429, 507, 429, 429, 429], NotApplied, "exceeded: the store is far above its soft quota"),
-        (Standby,                         [ 9,  9,  9, 400, 400, 422, 422, 422], NotApplied, "this cluster is a standby"),
+        (Standby,                         [ 9,  9,  9, 400, 503, 422, 422, 422], NotApplied, "this cluster is a standby"),
         (NotReady,                        [14, 14, 14, 503, 503, 503, 503, 503], NotApplied, "catching up after its start"),
         (LongKey,                         [ 3,  3,  3, 400, 400, 400, 400, 400], NotApplied, "longer than the limit"),
         (LargeValue,                      [ 3,  3,  3, 400, 413, 400, 400, 400], NotApplied, "request is too large"),

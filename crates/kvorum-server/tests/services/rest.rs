@@ -298,25 +298,6 @@ async fn failures_on_the_way() {
 }
 
 #[tokio::test]
-async fn a_body_that_does_not_come_is_not_waited_for() {
-    let server = Server::with(Setting {
-        request_timeout: Duration::from_millis(100),
-        ..Setting::default()
-    });
-    let mut stream = TcpStream::connect(server.address).await.unwrap();
-    stream
-        .write_all(b"POST /kv HTTP/1.1\r\nhost: x\r\nconnection: close\r\ncontent-length: 10\r\n\r\n{")
-        .await
-        .unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.unwrap();
-    assert!(
-        answer.starts_with("HTTP/1.1 504") && answer.contains("kvorum-outcome: not-applied"),
-        "{answer}"
-    );
-}
-
-#[tokio::test]
 async fn sessions_work_over_rest() {
     let server = Server::start();
     let mut kvorum = kvorum_proto::kvorum::v1::kvorum_client::KvorumClient::new(server.channel().await);

@@ -12,6 +12,7 @@ mod backup;
 mod bad_input;
 mod balancer;
 mod bench;
+mod bodies;
 mod cluster;
 mod command_line;
 mod compat;

@@ -31,7 +31,9 @@ async fn new_member_says_that_it_is_not_ready_while_it_waits_for_a_peer() {
     let (by_grpc, by_rest) = tokio::join!(read, request("GET", &member.client, "/kv/key", b""));
     let why = "this member is new, and is asking its peers whether it has run before";
     assert_eq!((by_grpc.code(), by_grpc.message()), (Code::Unavailable, why));
-    assert_eq!(by_rest.unwrap(), (503, format!("{why}\n")));
+    let (status, body) = by_rest.unwrap();
+    let error: serde_json::Value = serde_json::from_str(&body).unwrap();
+    assert_eq!((status, error["message"].as_str()), (503, Some(why)));
 }
 
 #[tokio::test]
@@ -51,4 +53,25 @@ async fn waiting_member_is_alive_on_a_port_that_it_shares_with_peers() {
     ] {
         assert_eq!(request("GET", &member.client, path, b"").await.unwrap().0, status);
     }
+
+    // Each API keeps the form of its errors.
+    let send = async |method: &str, path: &str, headers: &str, body: &[u8]| {
+        let sent = crate::http::request_with(method, &member.client, path, headers, body);
+        sent.await.unwrap()
+    };
+    for (method, path, body, field, value) in [
+        ("GET", "/v1/keys/a", &[][..], "code", "unavailable"),
+        ("PUT", "/v1/keys/a", &[0; 1_000_000][..], "outcome", "not-applied"),
+        ("POST", "/v3/kv/range", &b"{}"[..], "message", "set-aside-old"),
+        ("GET", "/health", &[][..], "health", "false"),
+    ] {
+        let (status, head, body) = send(method, path, "", body).await;
+        assert!(status == 503 && head.contains("retry-after: 1"), "{head}");
+        let error: serde_json::Value = serde_json::from_str(&body).unwrap();
+        assert!(error[field].as_str().unwrap().contains(value), "{body}");
+    }
+    let (_, head, _) = send("PUT", "/v1/keys/a", "idempotency-key: a\r\n", b"").await;
+    assert!(head.contains("kvorum-outcome: unknown"), "{head}");
+    let (status, _, events) = send("GET", "/v1/watch?key=a", "last-event-id: 1\r\n", b"").await;
+    assert!(status == 200 && events.contains("event: end\n"), "{events}");
 }

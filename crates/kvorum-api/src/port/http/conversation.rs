@@ -9,15 +9,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use http::{Request, Response, Version};
+use http::{Method, Request, Response, Version};
 use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use kvorum_proto::Outcome;
 use kvorum_tls::{Pings, SilenceLimited};
 use tokio::sync::{oneshot, watch};
 use tonic::body::Body;
 
+use super::conformance::conform;
 use super::corked::Corked;
 use super::queue_limited::QueueLimited;
 use super::service::{Answering, AnyService};
@@ -30,7 +32,7 @@ use crate::port::holding::Holding;
 use crate::port::http::RefusedStream;
 use crate::port::secure::Secured;
 use crate::port::traffic::{Plaintext, Traffic};
-use crate::port::{plain, sockets};
+use crate::port::{Unrouted, sockets};
 
 /// Why the server closes a connection.
 enum Leave {
@@ -168,18 +170,23 @@ pub(super) async fn answer_probe(
     let counted = traffic.clone();
     let only_probes = service_fn(move |request: Request<Incoming>| {
         let is_probe = PROBES.iter().any(|probe| request.uri().path().starts_with(probe));
-        let answering = is_probe.then(|| service.call(request));
-        if !is_probe {
-            counted.refused.add_one();
-        }
-        async move {
-            match answering {
-                Some(answering) => answering.await,
-                None => Ok::<_, Infallible>(plain(
-                    503,
-                    "all connections of this member are busy; try another member\n",
-                )),
+        let answering: Answering = match is_probe {
+            true => service.call(request),
+            false => {
+                counted.refused.add_one();
+                // This layer does not know whether an earlier attempt has had the same idempotency key.
+                let text = "all connections of this member are busy; try another member";
+                Box::pin(std::future::ready(Ok(Unrouted::Unavailable.refuse(
+                    request,
+                    text,
+                    Outcome::Unknown,
+                ))))
             }
+        };
+        Tracking {
+            answering,
+            busy: None,
+            is_head_over_http2: false,
         }
     });
     let answer = async {
@@ -242,6 +249,7 @@ impl Service<Request<Incoming>> for Tracked {
         }
         let busy = self.activity.begin();
         Tracking {
+            is_head_over_http2: request.method() == Method::HEAD && request.version() == Version::HTTP_2,
             answering: self.inner.call(request),
             busy: Some(busy),
         }
@@ -253,17 +261,19 @@ impl Service<Request<Incoming>> for Tracked {
 struct Tracking {
     answering: Answering,
     busy: Option<Busy>,
+    is_head_over_http2: bool,
 }
 
 impl Future for Tracking {
     type Output = Result<Response<Body>, h2::Error>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let Ok(response) = ready!(self.answering.as_mut().poll(context));
+        let Ok(mut response) = ready!(self.answering.as_mut().poll(context));
         let busy = self.busy.take();
         if response.extensions().get::<RefusedStream>().is_some() {
             return Poll::Ready(Err(h2::Reason::REFUSED_STREAM.into()));
         }
+        conform(&mut response, self.is_head_over_http2);
         Poll::Ready(Ok(response.map(|body| Holding::body(body, busy))))
     }
 }

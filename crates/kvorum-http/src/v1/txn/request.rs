@@ -1,6 +1,7 @@
 //! The body of a request for a transaction.
 
 use bytes::Bytes;
+use kvorum_api::excerpt::of_json_error;
 use kvorum_model::{
     Compare, CompareResult, CompareTarget, DeleteRangeRequest, KeyRange, PutRequest, RangeRequest, RequestOp,
     Revision, TxnRequest,
@@ -67,8 +68,12 @@ struct Delete {
 }
 
 pub(in crate::v1) fn parse(body: Bytes) -> Result<TxnRequest, Failure> {
-    let Txn { conditions, then } = serde_json::from_slice(&body)
-        .map_err(|error| Failure::invalid(format!("the body is not a transaction: {error}")))?;
+    let Txn { conditions, then } = serde_json::from_slice(&body).map_err(|error| {
+        Failure::invalid(format!(
+            "the body is not a transaction: {}",
+            of_json_error(&error)
+        ))
+    })?;
     if then.is_empty() {
         return Err(Failure::invalid(
             "`then` is empty; add a get, a put or a deletion",
