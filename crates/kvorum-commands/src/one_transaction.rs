@@ -2,8 +2,8 @@
 //!
 //! The limits are settings of the members. So a command sends the whole change, and the member decides.
 
-use kvorum_cli::records::folder::WRITE_BYTES_CEILING;
 use kvorum_client::{Client, Committed, Error, ErrorKind, Txn};
+use kvorum_model::limits::WRITE_BYTES_CEILING;
 
 /// The remedy for a change that does not fit.
 pub(crate) const RAISE_LIMITS: &str = "raise the members' --max-txn-ops and --request-bytes-max";

@@ -4,6 +4,8 @@
 pub const KEY_BYTES_MAX: usize = 4 * 1024;
 /// No cluster setting allows longer keys: the tree below takes 65,535 bytes after escaping.
 pub const KEY_BYTES_CEILING: usize = 32_000;
+/// No member accepts a write of this size, whatever its limit on requests, because the log takes no such entry.
+pub const WRITE_BYTES_CEILING: usize = 16 << 20;
 /// Largest request as encoded for the log, in bytes (etcd's `--max-request-bytes`).
 pub const REQUEST_BYTES_MAX: usize = 1_572_864;
 /// Most operations in one list of a transaction (etcd's `--max-txn-ops`).

@@ -24,9 +24,6 @@ pub use self::repositories::Git;
 use crate::escape;
 use crate::failure::{self, Failure};
 
-/// No member accepts a write of this size, whatever its settings.
-pub const WRITE_BYTES_CEILING: usize = 16 << 20;
-
 const NAMES_OF_GIT: [&str; 5] = [".git", ".gitattributes", ".gitignore", ".gitkeep", ".gitmodules"];
 /// An export has a name that begins like this until it is complete.
 const PARTIAL_EXPORT: &str = ".kvorum-";

@@ -7,6 +7,7 @@ use kvorum_api::context::Context;
 use kvorum_api::member::MemberApi;
 use kvorum_api::methods::request_limits::ANONYMOUS_BYTES_MAX;
 use kvorum_model::Error;
+use kvorum_model::limits::WRITE_BYTES_CEILING;
 use kvorum_options::Key;
 use kvorum_proto::{EtcdError, status_of};
 
@@ -16,8 +17,6 @@ use crate::json_size::has_more_values;
 
 /// More JSON values than any condition and any operation have together.
 const VALUES_PER_OPERATION: usize = 24;
-/// The log takes no larger entry, whatever the limit on requests.
-const WRITE_BYTES_CEILING: usize = 16 << 20;
 
 /// The body that a route takes.
 #[derive(Clone, Copy, PartialEq, Eq)]

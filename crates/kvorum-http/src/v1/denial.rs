@@ -10,16 +10,16 @@ use kvorum_model::{Access, Caller, KeyRange, RequestOp, TxnRequest};
 use kvorum_mvcc::API_TOKENS;
 
 use super::call::Call;
-use super::{Failure, Kind, Route, txn};
+use super::{Failure, Kind, Route};
 use crate::certificate;
 use crate::precondition::Precondition;
 
 /// An access that a request needs.
 type Need = (Access, KeyRange);
 
-/// Explains a failure that is about the caller. `body` is that of a transaction.
+/// Explains a failure that is about the caller. `txn_needs` is empty for other routes.
 #[cold]
-pub(super) fn explained(failure: Failure, call: &Call<'_>, route: Route, body: bytes::Bytes) -> Failure {
+pub(super) fn explained(failure: Failure, call: &Call<'_>, route: Route, txn_needs: Vec<Need>) -> Failure {
     if route == Route::Login || !matches!(failure.kind, Kind::Unauthenticated | Kind::PermissionDenied) {
         return failure;
     }
@@ -27,7 +27,7 @@ pub(super) fn explained(failure: Failure, call: &Call<'_>, route: Route, body: b
         call.api.jwt.is_some() && call.context.token.is_some() && call.context.api_token().is_none();
     match (failure.kind, call.api.named_user(&call.context)) {
         (Kind::PermissionDenied, Some(user)) => {
-            let text = missing_access(call, &user, &needs(call, route, body));
+            let text = missing_access(call, &user, &needs(call, route, txn_needs));
             failure.reworded(Kind::PermissionDenied, format!("permission denied: {text}"))
         }
         // The credentials are still good, but a client would give up after a 401.
@@ -115,7 +115,7 @@ fn missing_access(call: &Call<'_>, user: &str, needs: &[Need]) -> String {
 }
 
 /// The accesses to the keys that the request names.
-fn needs(call: &Call<'_>, route: Route, body: bytes::Bytes) -> Vec<Need> {
+fn needs(call: &Call<'_>, route: Route, txn_needs: Vec<Need>) -> Vec<Need> {
     let named = call.query.bytes("key").or(call.query.bytes("name"));
     let named = named.unwrap_or_else(|| call.name.clone());
     let keys = match call.query.bytes("prefix") {
@@ -131,7 +131,7 @@ fn needs(call: &Call<'_>, route: Route, body: bytes::Bytes) -> Vec<Need> {
             vec![(Access::Write, keys.clone()), (Access::Read, keys)]
         }
         Route::Put | Route::Delete => vec![(Access::Write, keys)],
-        Route::Txn => txn::request::parse(body).map(needs_of_txn).unwrap_or_default(),
+        Route::Txn => txn_needs,
         Route::Holder => vec![(Access::Read, queue())],
         Route::Lock => vec![(Access::Read, queue()), (Access::Write, queue())],
         Route::Unlock => vec![(Access::Write, queue())],
@@ -141,17 +141,17 @@ fn needs(call: &Call<'_>, route: Route, body: bytes::Bytes) -> Vec<Need> {
     }
 }
 
-fn needs_of_txn(txn: TxnRequest) -> Vec<Need> {
-    let mut needs = Vec::from_iter(
-        txn.compare
-            .into_iter()
-            .map(|compare| (Access::Read, compare.range)),
-    );
-    for operation in txn.success.into_iter().chain(txn.failure) {
+pub(super) fn needs_of_txn(txn: &TxnRequest) -> Vec<Need> {
+    let compared = txn
+        .compare
+        .iter()
+        .map(|compare| (Access::Read, compare.range.clone()));
+    let mut needs = Vec::from_iter(compared);
+    for operation in txn.success.iter().chain(&txn.failure) {
         match operation {
-            RequestOp::Range(read) => needs.push((Access::Read, read.range)),
-            RequestOp::Put(put) => needs.push((Access::Write, KeyRange::point(put.key))),
-            RequestOp::DeleteRange(delete) => needs.push((Access::Write, delete.range)),
+            RequestOp::Range(read) => needs.push((Access::Read, read.range.clone())),
+            RequestOp::Put(put) => needs.push((Access::Write, KeyRange::point(put.key.clone()))),
+            RequestOp::DeleteRange(delete) => needs.push((Access::Write, delete.range.clone())),
             RequestOp::Txn(nested) => needs.extend(needs_of_txn(nested)),
         }
     }

@@ -3,20 +3,18 @@
 mod gets;
 pub(super) mod request;
 
-use bytes::Bytes;
 use kvorum_api::audit::RequestAudit;
 use kvorum_api::context::Context;
 use kvorum_api::rpc;
-use kvorum_model::{Command, Compare, CompareTarget, RangeRequest, Reply, Revision};
+use kvorum_model::{Command, Compare, CompareTarget, RangeRequest, Reply, Revision, TxnRequest};
 use kvorum_mvcc::holds_of_key;
 
 use super::call::Call;
 use super::{Answer, Failure, Kind};
 use crate::answers::{holding, in_json_text};
 
-pub(super) async fn commit(call: &Call<'_>, body: Bytes) -> Answer {
+pub(super) async fn commit(call: &Call<'_>, request: TxnRequest) -> Answer {
     let api = call.api;
-    let request = request::parse(body)?;
     let conditions = request.compare.clone();
     // Large values stay in the store until it is clear which of them the response has room for.
     let context = Context {

@@ -6,8 +6,9 @@ use std::path::Path;
 
 use bytes::Bytes;
 use kvorum_client::{Client, KeyValue, prefix_range};
+use kvorum_model::limits::WRITE_BYTES_CEILING;
 
-use super::{Listing, Placeholder, WRITE_BYTES_CEILING, cannot_read};
+use super::{Listing, Placeholder, cannot_read};
 use crate::failure::Failure;
 use crate::records::Running;
 use crate::text;
