@@ -1,4 +1,4 @@
-"""Cuts the changes of an unencrypted backup into small objects. docs/design/backup-format.md has the bytes."""
+"""Cuts the changes of an unencrypted backup into small objects. docs/internals/design/backup-format.md has the bytes."""
 
 import ctypes
 import ctypes.util

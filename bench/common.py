@@ -20,8 +20,8 @@ from plots import with_plot
 __all__ = ["Cluster", "Etcd", "EtcdRef", "Kvorum", "ended_by_signals", "fail", "free_ports", "get", "metrics"]
 
 ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
-DOCUMENT = os.path.join(ROOT, "docs", "performance.md")
-OTHER_DOCUMENT = os.path.join(ROOT, "docs", "measurements.md")
+DOCUMENT = os.path.join(ROOT, "docs", "reference", "performance.md")
+OTHER_DOCUMENT = os.path.join(ROOT, "docs", "reference", "measurements.md")
 IN_MEMORY = {"tmpfs", "ramfs", "devtmpfs"}
 # Time limit of one `kvorum bench`, in seconds.
 LOAD_TIMEOUT = 7200

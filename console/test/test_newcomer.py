@@ -73,7 +73,7 @@ def test_readme_and_tutorial_end_with_a_recovered_cluster(newcomer):
 
 def test_console_shows_what_the_page_on_raft_says(newcomer):
     page = newcomer.page
-    start, lead, write, lost_write, read = blocks(CHECKOUT / "docs/learn-raft.md")
+    start, lead, write, lost_write, read = blocks(CHECKOUT / "docs/guide/learn-raft.md")
     page.go("raft")
     newcomer.follow([start])
 

@@ -1,4 +1,4 @@
-"""Members with the addresses, the client port and the users of docs/operations/production.md, but without a backup."""
+"""Members with the addresses, the client port and the users of docs/guide/production.md, but without a backup."""
 
 import re
 from pathlib import Path
@@ -6,7 +6,7 @@ from pathlib import Path
 from hosts import KvorumHosts
 from namespaces import run
 
-PAGE = (Path(__file__).resolve().parents[2] / "docs/operations/production.md").read_text()
+PAGE = (Path(__file__).resolve().parents[2] / "docs/guide/production.md").read_text()
 [USERS] = re.findall(r"^cat > users.toml <<END\n(.*?)^END$", PAGE, re.MULTILINE | re.DOTALL)
 [TOKEN_COMMAND] = re.findall(r"^.*kvorum token create .*$", PAGE, re.MULTILINE)
 PORT = 2379

@@ -69,7 +69,7 @@ def deb(kvorum: Path, sources: Path = ROOT) -> Path:
 
 
 def images(kvorum: Path) -> Path:
-    """Returns the archive with the three images of docs/containers.md. They lack only licences and public CAs."""
+    """Returns the archive with the three images of docs/migration/containers.md. They lack only licences and public CAs."""
     scripts = ROOT / "tools/package"
 
     def pack(directory: Path) -> None:

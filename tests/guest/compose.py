@@ -1,4 +1,4 @@
-"""The images and each Compose file under Docker, as docs/containers.md describes them."""
+"""The images and each Compose file under Docker, as docs/migration/containers.md describes them."""
 
 import json
 import re
@@ -58,9 +58,9 @@ def test(part: Part) -> None:
 
 
 def single_container(guest: Guest) -> None:
-    page = (ROOT / "docs/containers.md").read_text()
+    page = (ROOT / "docs/migration/containers.md").read_text()
     printed = dict(re.findall(r"^docker (run|exec) (.*)$", page, re.MULTILINE))
-    require(len(printed) == 2, "docs/containers.md no longer shows `docker run` and `docker exec`")
+    require(len(printed) == 2, "docs/migration/containers.md no longer shows `docker run` and `docker exec`")
     start = f"docker run --detach --name CONTAINER {printed['run']}"
 
     guest.run(start)

@@ -10,10 +10,10 @@ from kubernetes import IMAGES, STEP_TIMEOUT_S, STORE_TAG, Node
 from part import Part, require
 from vm import SPARE_DISK
 
-PAGE = "docs/kubernetes.md"
-REFERENCE_PAGE = "docs/reference/kubernetes.md"
-MIGRATION_PAGE = "docs/migrate/kubeadm.md"
-ROLLBACK_PAGE = "docs/migrate/rollback.md"
+PAGE = "docs/migration/kubernetes.md"
+REFERENCE_PAGE = "docs/migration/kubernetes-details.md"
+MIGRATION_PAGE = "docs/migration/kubeadm.md"
+ROLLBACK_PAGE = "docs/migration/rollback.md"
 CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
 STORE_BINARY = 'basename "$(readlink "/proc/$(pidof etcd)/exe")"'
 

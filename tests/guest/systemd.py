@@ -10,7 +10,9 @@ from part import Part, require
 from runner import ROOT
 from vm import PRISTINE_DISK, TIMEOUT_S, Guest
 
-PAGE = "docs/operations/production.md"
+PAGE = "docs/guide/production.md"
+# Where the last release has that page.
+RELEASED_FOLDER = "docs/operations"
 START_SITE = f"/payload/inside/site start {PRISTINE_DISK}"
 
 
@@ -43,7 +45,7 @@ def test(part: Part) -> None:
     previous_version = artifacts.version(part.binaries.previous)
     previous_sources = artifacts.release_sources(previous_version)
     part.add(artifacts.deb(part.binaries.previous, previous_sources), "previous/kvorum.deb")
-    part.add(previous_sources / PAGE, "previous/production.md")
+    part.add(previous_sources / RELEASED_FOLDER / "production.md", "previous/production.md")
     part.add(artifacts.deb(part.binaries.kvorum), "current/kvorum.deb")
     part.add(ROOT / PAGE, "current/production.md")
     part.add(part.binaries.kvorum, "kvorum")

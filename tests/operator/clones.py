@@ -1,4 +1,4 @@
-"""Steps that run a clone of a disk beside its original, which must come to no harm: docs/operations/staging.md.
+"""Steps that run a clone of a disk beside its original, which must come to no harm: docs/reference/staging.md.
 
 Each clone is a cluster of one member at new addresses, and is deleted at the end of its step.
 """

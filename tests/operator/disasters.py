@@ -1,4 +1,4 @@
-"""The five losses that take at most one command and no edit: docs/operations.md.
+"""The five losses that take at most one command and no edit: docs/guide/emergencies.md.
 
 Members start again with their usual settings, and machines reboot in the middle. No member may serve an empty store.
 """

@@ -106,7 +106,7 @@ class Disk:
         return bool(misplaced)
 
     def set_aside(self, name: str) -> Path:
-        """The recipe of docs/operations/discovery.md."""
+        """The recipe of docs/reference/discovery.md."""
         self.unmount()
         aside = self.data / name
         aside.mkdir()

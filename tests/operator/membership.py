@@ -1,4 +1,4 @@
-"""Steps that start, stop, add, remove, replace and move members: docs/operations/members.md and its references."""
+"""Steps that start, stop, add, remove, replace and move members: docs/guide/members.md and its references."""
 
 import re
 

@@ -1,4 +1,4 @@
-"""Steps between etcd and kvorum: docs/moving.md."""
+"""Steps between etcd and kvorum: docs/migration/from-etcd.md."""
 
 import shutil
 import time

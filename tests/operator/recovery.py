@@ -1,4 +1,4 @@
-"""Steps that make a new cluster from saved or remaining data: docs/operations/backup.md, and "Lost disks"."""
+"""Steps that make a new cluster from saved or remaining data: docs/guide/backup.md, and "Lost disks"."""
 
 import re
 from pathlib import Path

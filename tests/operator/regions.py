@@ -1,4 +1,4 @@
-"""Steps with a standby of kvorum: docs/operations/regions.md. `world.cluster` is the site that takes the writes."""
+"""Steps with a standby of kvorum: docs/reference/regions.md. `world.cluster` is the site that takes the writes."""
 
 import base64
 import json

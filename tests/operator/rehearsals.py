@@ -1,4 +1,4 @@
-"""Recoveries beside an original that still runs: "Rehearse a recovery" in docs/operations/backup.md, and its mistakes.
+"""Recoveries beside an original that still runs: "Rehearse a recovery" in docs/guide/backup.md, and its mistakes.
 
 The original's backup must restore its own writes. Only a quorum of clones may take it, and the original must report that.
 """

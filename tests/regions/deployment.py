@@ -1,4 +1,4 @@
-"""Two sites behind HAProxy, and the procedures of docs/operations/failover-clients.md. Nothing else moves a client."""
+"""Two sites behind HAProxy, and the procedures of docs/reference/failover-clients.md. Nothing else moves a client."""
 
 import json
 import random

@@ -1,4 +1,4 @@
-"""The cures of docs/operations/quota.md, followed to their end. The keys are small, so their deletion doubles the store."""
+"""The cures of docs/reference/quota.md, followed to their end. The keys are small, so their deletion doubles the store."""
 
 import contextlib
 import json

@@ -11,7 +11,7 @@ from urllib.parse import unquote, urlsplit
 
 from pages import CHECKOUT, SUMMARY, Link, chapters, links, url_in_book
 
-GUARANTEES = "docs/guarantees.md"
+GUARANTEES = "docs/reference/guarantees.md"
 CONTRIBUTORS_PART = "\n# For contributors\n"
 
 FENCED_CODE = re.compile(r"^ *```.*?^ *```", re.MULTILINE | re.DOTALL)

@@ -1,4 +1,4 @@
-"""Follows docs/configuration.md. tools/manual/run starts this in a network of its own, with `kvorum` in PATH."""
+"""Follows docs/guide/configuration.md. tools/manual/run starts this in a network of its own, with `kvorum` in PATH."""
 
 import os
 import tempfile
@@ -19,7 +19,7 @@ class Configuration(unittest.TestCase):
         # After a mismatch, the page's member and program are still running.
         self.addCleanup(terminal.run, "jobs -p | xargs -r kill; wait")
 
-        for block in blocks(CHECKOUT / "docs/configuration.md"):
+        for block in blocks(CHECKOUT / "docs/guide/configuration.md"):
             terminal.follow(block)
 
 

@@ -1,4 +1,4 @@
-"""Follows docs/operations/production.md, and then the pages that maintain and recover its cluster.
+"""Follows docs/guide/production.md, and then the pages that maintain and recover its cluster.
 
 tools/manual/run starts this as root, with its own network and mounts.
 This process is the workstation and the S3 service. The folder `site` has the three machines, and stand-ins for ssh,
@@ -83,7 +83,7 @@ class Production(unittest.TestCase):
         self.workstation = terminal = Terminal(self.work, self.environment)
         self.addCleanup(terminal.close)
         self.addCleanup(self.print_journals)
-        for block in blocks(CHECKOUT / "docs/operations/production.md"):
+        for block in blocks(CHECKOUT / "docs/guide/production.md"):
             terminal.follow(block)
 
         # A busy machine may need a second `doctor`, but no attempt may come before the members read the verification.
@@ -92,7 +92,7 @@ class Production(unittest.TestCase):
         # What the page says beside its commands.
         secrets = "cat certs/* *.password backup.key | sha256sum"
         before = terminal.run(secrets).output
-        terminal.run(blocks(CHECKOUT / "docs/operations/production.md")[0].text)
+        terminal.run(blocks(CHECKOUT / "docs/guide/production.md")[0].text)
         terminal.expect(secrets, before)
         terminal.expect("kvorum auth status", "authentication is on…")
         without_certificate = "kvorum get shop/drill --endpoints 10.0.0.1:2379 --cacert certs/ca.crt"
@@ -106,7 +106,7 @@ class Production(unittest.TestCase):
         for address in MACHINES:
             terminal.expect(f"curl --silent --fail {address}:2381/metrics", "…\nkvorum_backup_failing 0\n…")
         # The other steps of this page need Prometheus.
-        terminal.follow(blocks(CHECKOUT / "docs/operations/alerts.md")[0])
+        terminal.follow(blocks(CHECKOUT / "docs/guide/alerts.md")[0])
 
         self.use_the_settings_of_a_member()
         self.renew_and_restart()
@@ -134,8 +134,8 @@ class Production(unittest.TestCase):
             a.expect(f"kill -s KILL {other}; while {CURL} 127.0.0.1:2381/livez; do sleep 0.1; done", "…")
 
     def renew_and_restart(self):
-        follow(self.workstation, "operations/tls.md", "Renew a certificate")
-        follow(self.machines[0], "operations/upgrade.md", "Upgrade a cluster")
+        follow(self.workstation, "guide/tls.md", "Renew a certificate")
+        follow(self.machines[0], "guide/upgrade.md", "Upgrade a cluster")
         self.expect_value("hello")
 
     def lose_one_member(self):
@@ -143,7 +143,7 @@ class Production(unittest.TestCase):
         b.lose_disk()
         a.expect("kvorum status --can-stop --timeout 1s", "…\nerror: a cannot stop: …until b runs…")
         b.start()
-        follow(a, "operations.md", "One member has lost its data")
+        follow(a, "guide/emergencies.md", "One member has lost its data")
         self.expect_value("hello")
 
         # A damaged entry at the very end would count as an unfinished write.
@@ -153,7 +153,7 @@ class Production(unittest.TestCase):
         self.expect_value("after-the-damage")
         c.damage_log("to-be-damaged")
         c.start()
-        follow(a, "operations.md", "One member has lost its data")
+        follow(a, "guide/emergencies.md", "One member has lost its data")
         self.expect_value("after-the-damage")
         self.assertTrue(any(c.data_dir.glob("set-aside-*")))
 
@@ -167,7 +167,7 @@ class Production(unittest.TestCase):
         self.start_all()
         advice = "Fix: …`kvorum recover`…s3://backups/prod…"
         a.expect("kvorum doctor", f"…\nCRITICAL no-leader\n…\n{advice}\n…\nCause: …b is waiting…\n…")
-        follow(a, "operations.md", "Recover from quorum loss")
+        follow(a, "guide/emergencies.md", "Recover from quorum loss")
         self.expect_value("before-two-losses")
 
         self.write("before-three-losses")
@@ -181,13 +181,13 @@ class Production(unittest.TestCase):
 
     def return_to_an_earlier_time(self):
         # The page's revision lies two recoveries back.
-        follow(self.machines[2], "operations/backup.md", "Restore")
+        follow(self.machines[2], "guide/backup.md", "Restore")
         self.expect_value("hello")
-        follow(self.machines[0], "operations/backup.md", "Verify the backup")
+        follow(self.machines[0], "guide/backup.md", "Verify the backup")
 
     def roll_back_a_finished_upgrade(self):
         """The binary stays, but the settings get `initial-cluster`, which the Production page of 0.5.0 writes."""
-        set_aside, restore = blocks(CHECKOUT / "docs/operations/upgrade.md", "Roll back")
+        set_aside, restore = blocks(CHECKOUT / "docs/guide/upgrade.md", "Roll back")
         self.workstation.expect("kvorum snapshot save ~/before-upgrade.snapshot", "…")
         self.write("after-the-snapshot")
         for machine in self.machines:
@@ -205,7 +205,7 @@ class Production(unittest.TestCase):
             edits = "s/^initial-cluster/discover/; s,backups/second,backups/drill,"
             machine.expect(f"sed -i '{edits}' /etc/kvorum/kvorum.toml", "")
         self.start_all()
-        follow(self.machines[0], "operations/backup.md", "Rehearse a recovery")
+        follow(self.machines[0], "guide/backup.md", "Rehearse a recovery")
         self.expect_value("after-the-snapshot")
 
     def start_all(self):

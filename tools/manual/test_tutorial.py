@@ -1,4 +1,4 @@
-"""Follows docs/tutorial.md. tools/manual/run starts this in a network of its own, with `kvorum` in PATH."""
+"""Follows docs/guide/tutorial.md. tools/manual/run starts this in a network of its own, with `kvorum` in PATH."""
 
 import os
 import tempfile

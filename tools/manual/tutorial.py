@@ -15,7 +15,7 @@ RECOVER = re.compile(r"kvorum recover --config \S+")
 
 def tutorial() -> list[Block]:
     """The first block starts the demo."""
-    return blocks(CHECKOUT / "docs/tutorial.md")
+    return blocks(CHECKOUT / "docs/guide/tutorial.md")
 
 
 def readme_and_tutorial() -> list[Block]:

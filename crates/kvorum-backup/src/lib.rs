@@ -1,5 +1,5 @@
 //! Continuous backup: snapshots of the state (*bases*) and the committed log entries behind them (*changes*), as objects in a
-//! directory or in S3. `docs/design/backup-format.md` has the names and bytes.
+//! directory or in S3. `docs/internals/design/backup-format.md` has the names and bytes.
 //!
 //! - [`Writer`] runs on every member. One of them stores the changes, makes bases and removes what is too old.
 //! - [`Archive`] reads and writes the objects, and its [`Catalog`] says which of them lead to a moment.

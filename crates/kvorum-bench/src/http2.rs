@@ -1,5 +1,5 @@
 //! A low-overhead HTTP/2 client connection (RFC 9113) for unary and streaming gRPC calls. A single `write` sends the
-//! frames of many calls, and received frames are parsed in place. docs/adr/0024 compares it with `h2`.
+//! frames of many calls, and received frames are parsed in place. docs/internals/adr/0024 compares it with `h2`.
 //!
 //! This module implements the features required of a client: settings, pings, flow control in both directions,
 //! continuations, padding, resets and GOAWAY. The receive windows are as large as HTTP/2 allows, so that flow control

@@ -10,7 +10,7 @@
 //!
 //! The [`keeper`] holds the job together, and stops it if kvorum is killed, or before its lease can end. If the keeper is
 //! killed, kvorum stops the job.
-//! docs/adr/0028 says why a process group is not enough.
+//! docs/internals/adr/0028 says why a process group is not enough.
 
 pub mod keeper;
 mod lease;

@@ -1,7 +1,7 @@
 //! The commands of `etcdctl`. Run them with `kvorum etcdctl`, or by starting the program under the name `etcdctl`.
 //!
 //! Start scripts, probes and backup jobs run `etcdctl` inside a member's container. This module has the commands of
-//! etcdctl 3.7, with its flags, variables, output and exit codes. `docs/etcdctl.md` lists the differences. Messages keep
+//! etcdctl 3.7, with its flags, variables, output and exit codes. `docs/reference/etcdctl.md` lists the differences. Messages keep
 //! etcdctl's text where scripts may search for it.
 //!
 //! `command` defines the command line, `line` parses it, and `global` turns the global flags into clients.

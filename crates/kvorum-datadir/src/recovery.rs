@@ -1,4 +1,4 @@
-//! A recovered cluster is the recorded *successor* of the old one. `docs/design/recovery.md` explains the whole.
+//! A recovered cluster is the recorded *successor* of the old one. `docs/internals/design/recovery.md` explains the whole.
 //!
 //! The [`protocol`] decides without IO, the [`journal`] keeps its state on disk, and [`switch`] exchanges a member's data.
 //! In `kvorum-lifecycle`, `recovery` runs these in a member, and `recover` is the operator's side.

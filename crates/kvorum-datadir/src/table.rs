@@ -1,4 +1,4 @@
-//! The table of all entries of a data directory. `docs/design/data-directory.md` prints it, and describes each entry.
+//! The table of all entries of a data directory. `docs/internals/design/data-directory.md` prints it, and describes each entry.
 
 use std::path::Path;
 
@@ -204,7 +204,10 @@ mod tests {
 
     #[test]
     fn design_page_prints_the_table() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/design/data-directory.md");
+        let path = concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/../../docs/internals/design/data-directory.md"
+        );
         let page = std::fs::read_to_string(path).unwrap();
         let rows = page
             .lines()

@@ -1,5 +1,5 @@
 //! etcd's files: its snapshot, which this crate reads and writes, and its data directory, which it reads.
-//! `docs/design/etcd-files.md` describes them.
+//! `docs/internals/design/etcd-files.md` describes them.
 //!
 //! - [`Database`] reads a snapshot, or the database of a member, into a store.
 //! - [`Export`] writes a state as a snapshot.

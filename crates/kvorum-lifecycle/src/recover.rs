@@ -1,4 +1,4 @@
-//! The operator's side of `kvorum recover`: ask, prepare, confirm, propose, and wait. `docs/design/recovery.md` explains the whole.
+//! The operator's side of `kvorum recover`: ask, prepare, confirm, propose, and wait. `docs/internals/design/recovery.md` explains the whole.
 //!
 //! Until the proposal, the command writes only a stage beside the member's data. After it, the members need the command no more.
 

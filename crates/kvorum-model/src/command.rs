@@ -29,7 +29,7 @@ pub struct SessionRef {
     pub seq: u64,
 }
 
-/// A write that its client has named with an `Idempotency-Key`, as `docs/design/idempotency.md` describes it.
+/// A write that its client has named with an `Idempotency-Key`, as `docs/internals/design/idempotency.md` describes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct IdempotencyKey {
     /// The first bytes of the SHA-256 of the client's text.

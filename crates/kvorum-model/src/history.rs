@@ -1,7 +1,7 @@
 //! Whether a log has an entry of another log, also after both have dropped the entry itself.
 //!
 //! Members, backups and sites all ask [`Summary::compare`]. Each of them decides for itself what follows if the answer is no
-//! longer known. `docs/design/histories.md` says what an answer proves.
+//! longer known. `docs/internals/design/histories.md` says what an answer proves.
 //!
 //! Invariant: a summary never answers [`Answer::HasAnother`] for an entry of its own history, however far it is behind or ahead.
 

@@ -1,4 +1,4 @@
-//! The settings of a cluster, each with its kind, its feature level and its bytes (`docs/design/entry-format.md`).
+//! The settings of a cluster, each with its kind, its feature level and its bytes (`docs/internals/design/entry-format.md`).
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The table of idempotency keys: which are known, whose they are, and when they expire. `docs/design/idempotency.md` has the rules.
+//! The table of idempotency keys: which are known, whose they are, and when they expire. `docs/internals/design/idempotency.md` has the rules.
 //!
 //! Outcomes are only in the store, so each key takes the same memory. Their records ascend by expiry: the store appends at one end and
 //! deletes at the other, and a [handover](crate::site::Handover) can go on where it has stopped.

@@ -8,7 +8,7 @@ use crate::{Key, OptionsError, Spelling, require};
 pub const ELECTION_TIMEOUT_MIN: Duration = Duration::from_millis(50);
 /// Upper limit of the option `election-timeout`, as in etcd.
 pub const ELECTION_TIMEOUT_MAX: Duration = Duration::from_secs(50);
-/// The election timeout must be at least this many heartbeat intervals (rule TM1 in `docs/raft.md`).
+/// The election timeout must be at least this many heartbeat intervals (rule TM1 in `docs/internals/raft.md`).
 pub const HEARTBEATS_PER_ELECTION_MIN: u32 = 5;
 
 /// The timing of elections and replication.
@@ -29,7 +29,7 @@ pub struct RaftOptions {
     /// Maximum number of log entries in one message to a peer.
     pub append_entries_max: usize,
     /// Serve linearizable reads from a leader lease: the leader does not ask a majority for confirmation first (rule
-    /// RD6 in `docs/raft.md`).
+    /// RD6 in `docs/internals/raft.md`).
     pub lease_reads: bool,
 }
 

@@ -2,7 +2,7 @@
 //!
 //! [`Raft`] is one member. [`Input`]s with the time go in, [`Effect`]s come out; nothing here knows clocks,
 //! disks, sockets, threads, or what an entry's bytes mean. The same state, seed and inputs give the same
-//! effects. The rules that it follows have identifiers (EL4, RP10, …): `docs/raft.md` lists them, each with
+//! effects. The rules that it follows have identifiers (EL4, RP10, …): `docs/internals/raft.md` lists them, each with
 //! the failure that it prevents and the test that covers it.
 //!
 //! Rooms: `raft` (the state and one step of it), `election` (the door for messages, terms and votes), `leader`,

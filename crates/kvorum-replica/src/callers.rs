@@ -1,4 +1,4 @@
-//! Stops the writes whose callers are gone (FW5 in `docs/raft.md`).
+//! Stops the writes whose callers are gone (FW5 in `docs/internals/raft.md`).
 //!
 //! A client that gives up on a write often repeats it at another member, and then writes newer values. If this member
 //! proposed the first attempt afterwards, it would overwrite them. So a write is neither appended nor forwarded once it is

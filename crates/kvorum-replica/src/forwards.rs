@@ -1,4 +1,4 @@
-//! Forwarded writes, until their place in the log is known or they are known to have none (FW1–FW4 in `docs/raft.md`).
+//! Forwarded writes, until their place in the log is known or they are known to have none (FW1–FW4 in `docs/internals/raft.md`).
 //!
 //! A write must not be applied twice, so it is proposed again only with a proof that its forward never takes effect:
 //! - It never left this member, or the leader refused it.

@@ -1,7 +1,7 @@
 //! The method `Maintenance/Snapshot`: sends the state of the store as one stream of bytes. Each message says how many
 //! bytes remain, and a hash at the end proves that the stream is complete.
 //!
-//! The format is etcd's (`kvorum-etcd-files`), or kvorum's own (`docs/design/snapshot-format.md`) with the same frames as a snapshot
+//! The format is etcd's (`kvorum-etcd-files`), or kvorum's own (`docs/internals/design/snapshot-format.md`) with the same frames as a snapshot
 //! sent between members. Either is generated in two passes over one view of the store. The first computes the length, and the
 //! second sends the bytes. Only a few messages are in memory at a time, even if the client reads slowly.
 

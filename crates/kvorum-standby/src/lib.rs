@@ -1,5 +1,5 @@
 //! A *standby* copies its *source*: a running etcd, as a client of its public API, or another [`site`] of kvorum.
-//! `docs/design/standby.md` and `sites.md` explain the protocols.
+//! `docs/internals/design/standby.md` and `sites.md` explain the protocols.
 //!
 //! The leader runs one [`session`] after the other. A session turns what it learns from the source into steps
 //! ([`kvorum_mvcc::follow`]) in the log, so all members apply the same, and any of them can lead next.
@@ -109,7 +109,7 @@ impl Standby {
     /// # Errors
     /// The cluster has data of its own, and has never been a standby or site.
     pub fn run<'a>(&'a self, scratch: &'a Path) -> LocalBoxFuture<'a, Result<(), String>> {
-        // The box keeps this code in this crate (docs/adr/0008).
+        // The box keeps this code in this crate (docs/internals/adr/0008).
         Box::pin(self.take_part(scratch))
     }
 

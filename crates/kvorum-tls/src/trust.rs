@@ -2,7 +2,7 @@
 //!
 //! webpki builds the path to an authority and checks it. This module accepts what Go accepts in addition
 //! ([`stand_in`], and certificates that are in the trusted file themselves), and adds the checks that webpki leaves out:
-//! the dates and rights of the trusted authority, and [`revocation`]. See docs/adr/0016.
+//! the dates and rights of the trusted authority, and [`revocation`]. See docs/internals/adr/0016.
 
 mod constraints;
 mod revocation;

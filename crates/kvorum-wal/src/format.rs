@@ -1,4 +1,4 @@
-//! The bytes on disk: segment headers, batch frames, their records, the vote file. `docs/design/log-format.md`
+//! The bytes on disk: segment headers, batch frames, their records, the vote file. `docs/internals/design/log-format.md`
 //! draws them.
 //!
 //! Everything is little-endian. Every checksum is a CRC-32C that begins with the segment's generation, a random

@@ -15,7 +15,7 @@
 //! - term and vote are in the log and in a file of their own (`vote`);
 //! - all IO goes through [`disk::Disk`], so every crash can be simulated ([`disk::SimDisk`]).
 //!
-//! `docs/design/log-format.md` draws the bytes.
+//! `docs/internals/design/log-format.md` draws the bytes.
 
 pub mod disk;
 

@@ -1,7 +1,7 @@
 //! The binary's allocator: mimalloc. This module has all of kvorum's unsafe code.
 //!
 //! mimalloc suits a member because one thread often frees what another one allocated: log entries (replica and log
-//! writer) and memtables (applier and store). See docs/adr/0006.
+//! writer) and memtables (applier and store). See docs/internals/adr/0006.
 
 #![allow(unsafe_code, reason = "the allocator is a C library")]
 

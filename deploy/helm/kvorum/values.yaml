@@ -2,7 +2,7 @@
 # the odd size below it. Change it with `helm upgrade`: `kubectl scale` stops members without removing them first.
 replicas: 3
 # The number of members, and the number of pods, which may not be lower. Default: replicas. Tools that run
-# `helm template`, such as Argo CD, must lower them in two syncs: see docs/reference/helm.md.
+# `helm template`, such as Argo CD, must lower them in two syncs: see docs/migration/helm.md.
 clusterSize: null
 podCount: null
 
@@ -90,7 +90,7 @@ initialSnapshot:
   keepRevisions: false
 
 # The other site of a pair in two regions. A new release with these values becomes its standby. Only then give them to
-# the first release too, so that `kvorum promote` can switch. A switch changes no value. See docs/reference/helm.md.
+# the first release too, so that `kvorum promote` can switch. A switch changes no value. See docs/migration/helm.md.
 standby:
   # Client URLs of the other site, such as [https://kvorum.west.example:2379].
   of: []

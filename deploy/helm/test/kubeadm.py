@@ -1,4 +1,4 @@
-"""The commands that kubeadm writes for etcd and the API server, with its certificates, as in docs/kubernetes.md."""
+"""The commands that kubeadm writes for etcd and the API server, with its certificates, as in docs/migration/kubernetes.md."""
 
 import json
 import re

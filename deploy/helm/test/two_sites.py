@@ -1,4 +1,4 @@
-"""Two releases as the sites of one store, with TLS and users, as in docs/reference/helm.md."""
+"""Two releases as the sites of one store, with TLS and users, as in docs/migration/helm.md."""
 
 from common import Json, expect, until
 from lives import QUICK, create_tls_secret

@@ -1,7 +1,7 @@
 """Runs the examples that tests/clients/examples/run has extracted: `tools/python test_followers.py KVORUM [TEST...]`.
 
 It needs a network of its own, in which it gives three members the addresses of the page. Their users come from
-docs/operations/production.md, because the page says that its examples connect to that cluster.
+docs/guide/production.md, because the page says that its examples connect to that cluster.
 """
 
 import contextlib
@@ -23,7 +23,7 @@ CHECKOUT = Path(__file__).resolve().parents[3]
 TARGET = CHECKOUT / "target"
 KVORUM = sys.argv.pop(1)
 PATIENCE_S = 60
-# The Python example has no second block. It reads the variables of docs/http.md.
+# The Python example has no second block. It reads the variables of docs/guide/http.md.
 CLUSTER = ["KV_URLS=" + ",".join(f"https://10.0.0.{n}:{PORT}" for n in (1, 2, 3)), "KVORUM_CACERT=certs/ca.crt"]
 PYTHON_VARIABLES = {
     "plain": [f"KV_URLS=http://127.0.0.1:{PORT}"],

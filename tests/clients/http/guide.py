@@ -1,4 +1,4 @@
-"""The code of docs/http.md, and the processes that run it."""
+"""The code of docs/guide/http.md, and the processes that run it."""
 
 import os
 import re
@@ -9,7 +9,7 @@ from pathlib import Path
 from waiting import NotYet, eventually
 
 CHECKOUT = Path(__file__).resolve().parents[3]
-PAGE = (CHECKOUT / "docs/http.md").read_text()
+PAGE = (CHECKOUT / "docs/guide/http.md").read_text()
 [CURL_LINES, EXPORTS] = re.findall(r"^```sh\n(.*?)^```$", PAGE, re.MULTILINE | re.DOTALL)
 # The first line of each block is a comment with its name.
 BLOCKS = dict(re.findall(r"^```(?:python|js)\n(?:#|//) (.*?)\n(.*?)^```$", PAGE, re.MULTILINE | re.DOTALL))

@@ -1,7 +1,7 @@
 //! What a member reads from its disk and from snapshots.
 //!
 //! A checksum would reject almost every input before the parser behind it runs. So these targets compute the checksums
-//! for their input, as the pages in `docs/design` describe them.
+//! for their input, as the pages in `docs/internals/design` describe them.
 
 use std::path::Path;
 use std::sync::LazyLock;

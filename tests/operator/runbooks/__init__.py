@@ -1,1 +1,1 @@
-"""Runs the same random runbook on etcd and on `kvorum etcd`: docs/testing/runbooks.md."""
+"""Runs the same random runbook on etcd and on `kvorum etcd`: docs/internals/testing/runbooks.md."""

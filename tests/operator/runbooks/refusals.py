@@ -50,7 +50,7 @@ OF_KVORUM = [
 
 
 def check_listed() -> None:
-    page = (ROOT / "docs/etcd.md").read_text()
+    page = (ROOT / "docs/reference/etcd.md").read_text()
     for message in [NOT_EMPTY, *(refusal.message for refusal in OF_KVORUM)]:
         if message not in page:
-            raise Violation(f"docs/etcd.md does not list the difference `{message}`")
+            raise Violation(f"docs/reference/etcd.md does not list the difference `{message}`")

@@ -1,4 +1,4 @@
-//! Runs simulated worlds; see `docs/testing.md`.
+//! Runs simulated worlds; see `docs/internals/testing.md`.
 //!
 //! `KVORUM_SIM_SEED=n`: one world, its trace on standard output. Otherwise `KVORUM_SIM_SEEDS` worlds (20) from
 //! `KVORUM_SIM_FIRST` on (1), each with `KVORUM_SIM_MINUTES` (1) of faults and up to `KVORUM_SIM_FOUNDERS_MAX` (5)

@@ -22,7 +22,7 @@ const HEARTBEAT: Micros = 100 * MS;
 pub(crate) const PATIENCE: Micros = 3 * T_MIN;
 const STRIKE_AT: Micros = 6000 * MS;
 
-/// What happens, and the rule in `docs/raft.md` that it tests.
+/// What happens, and the rule in `docs/internals/raft.md` that it tests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Incident {
     /// The leader is killed, and is replaced within 250 ms (EL15).

@@ -6,7 +6,7 @@
 //! simulated minute, and what the clients and watchers saw goes to the checkers of [`kvorum_check`].
 //!
 //! The same seed gives the same trace, byte for byte: one queue of events ordered by time and number, one source
-//! of randomness, no other clock, no threads, no iteration over hash maps. `docs/testing.md` says how to run many
+//! of randomness, no other clock, no threads, no iteration over hash maps. `docs/internals/testing.md` says how to run many
 //! seeds and how to read one that failed.
 //!
 //! Rooms: `world` (phases, judgement), `env` (events, time, weather), `network`, `host` (a machine), `process` (what

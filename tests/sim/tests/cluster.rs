@@ -1,4 +1,4 @@
-//! The simulated clusters of each CI run. `docs/testing.md` says how to run more, and how to replay one.
+//! The simulated clusters of each CI run. `docs/internals/testing.md` says how to run more, and how to replay one.
 //!
 //! Determinism comes first: every other test waits for it, because without it no seed means anything.
 #![allow(clippy::unwrap_used)]

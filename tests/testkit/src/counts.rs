@@ -1,4 +1,4 @@
-//! The lengths of random tests. `docs/testing.md` has the table of their environment variables.
+//! The lengths of random tests. `docs/internals/testing.md` has the table of their environment variables.
 
 /// Multiplies the usual number of seeds, rounds or steps of a random test by `KVORUM_TEST_SCALE`.
 ///

@@ -1,6 +1,6 @@
 //! The audit log: a line of JSON for each write, each administrative request and each denied request.
 //!
-//! `docs/operations/audit-log.md` describes the lines. While the audit log is off, its only cost is one comparison per request.
+//! `docs/reference/audit-log.md` describes the lines. While the audit log is off, its only cost is one comparison per request.
 
 mod methods;
 mod output;

@@ -80,11 +80,11 @@ fn line_of_manual(condition: Condition) -> String {
 fn the_manual_has_this_table() {
     let table: String = Condition::all().map(line_of_manual).collect();
     assert!(
-        file("docs/metrics.md").contains(&format!("---|\n{table}\n")),
-        "docs/metrics.md needs these rows:\n{table}"
+        file("docs/reference/metrics.md").contains(&format!("---|\n{table}\n")),
+        "docs/reference/metrics.md needs these rows:\n{table}"
     );
 
-    let findings = file("docs/operations/doctor.md");
+    let findings = file("docs/reference/doctor.md");
     for row in Condition::all().map(Condition::row) {
         assert!(findings.contains(&format!("`{}`", row.code)), "{row:?}");
     }

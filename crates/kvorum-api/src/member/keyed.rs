@@ -1,4 +1,4 @@
-//! Writes with an idempotency key, which take effect once however often they are sent. `docs/design/idempotency.md` has the rules.
+//! Writes with an idempotency key, which take effect once however often they are sent. `docs/internals/design/idempotency.md` has the rules.
 
 use kvorum_model::{Command, Error, IdempotencyKey};
 use kvorum_mvcc::IDEMPOTENCY_KEYS;

@@ -1,7 +1,7 @@
 //! Whether one copy of a cluster's state has writes that another one lacks.
 //!
 //! Revisions cannot tell: old disks give them out a second time, and a recovery makes them jump. Indexes, terms and marks go on
-//! across recoveries, so the copies are compared by their logs. `docs/design/histories.md` says what that proves.
+//! across recoveries, so the copies are compared by their logs. `docs/internals/design/histories.md` says what that proves.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! The bytes of an entry, drawn in `docs/design/entry-format.md`: one encoding for log, wire and apply.
+//! The bytes of an entry, drawn in `docs/internals/design/entry-format.md`: one encoding for log, wire and apply.
 //!
 //! Integers are little-endian and of fixed width; byte strings carry a `u32` length. The encoding is canonical:
 //! what decodes encodes to the same bytes again, so that two requests are the same iff their bytes are.

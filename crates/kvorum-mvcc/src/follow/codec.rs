@@ -1,4 +1,4 @@
-//! The bytes of a standby's steps and state, as in `docs/design/standby.md`.
+//! The bytes of a standby's steps and state, as in `docs/internals/design/standby.md`.
 
 use bytes::{BufMut, Bytes};
 use kvorum_model::{Event, EventKind, KeyValue, Secret};

@@ -1,7 +1,7 @@
 //! The replicated state of a standby, and the steps that change it. Its *source* is a running etcd, or another [site](crate::site).
 //!
 //! Until its promotion, such a cluster changes its keys, leases, history and users only by [`Step`]s. The leader learns them from
-//! the source (`kvorum-standby`). `docs/design/standby.md` explains the protocol.
+//! the source (`kvorum-standby`). `docs/internals/design/standby.md` explains the protocol.
 //!
 //! ```text
 //! m f          → Following

@@ -1,4 +1,4 @@
-//! The bytes of a site's state, of its orders, and of what sites send each other, as in `docs/design/sites.md`.
+//! The bytes of a site's state, of its orders, and of what sites send each other, as in `docs/internals/design/sites.md`.
 
 use bytes::{BufMut, Bytes};
 use kvorum_store::StoreError;

@@ -1,4 +1,4 @@
-//! A *site* is one of several clusters with the same store, of which one takes the writes. `docs/design/sites.md` has the rules.
+//! A *site* is one of several clusters with the same store, of which one takes the writes. `docs/internals/design/sites.md` has the rules.
 //!
 //! This module has a site's replicated state, and the [`Order`]s that change its role. A standby copies with the steps of
 //! [`crate::follow`], from the [`Page`]s of its source.

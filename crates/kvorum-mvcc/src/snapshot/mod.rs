@@ -1,5 +1,5 @@
 //! Snapshots: the whole state as a sequence of frames, independent of the storage engine; the same for transfer,
-//! backup and restore. Drawn in `docs/design/snapshot-format.md`.
+//! backup and restore. Drawn in `docs/internals/design/snapshot-format.md`.
 //!
 //! One header frame, then chunks of records in ascending order of store keys, then an end frame. Each frame carries
 //! its own SHA-256, the end frame one over the hashes of all frames before it. Sessions, members and history travel

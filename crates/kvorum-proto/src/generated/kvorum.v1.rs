@@ -4416,7 +4416,7 @@ pub mod replication_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// For other sites. docs/design/sites.md describes the bytes.
+    /// For other sites. docs/internals/design/sites.md describes the bytes.
     #[derive(Debug, Clone)]
     pub struct ReplicationClient<T> {
         inner: tonic::client::Grpc<T>,

@@ -1,4 +1,4 @@
-//! What is wrong with a cluster: findings from the reports of its members. `docs/operations/doctor.md` lists them.
+//! What is wrong with a cluster: findings from the reports of its members. `docs/reference/doctor.md` lists them.
 
 mod backup;
 mod conditions;

@@ -1,7 +1,7 @@
 //! The writes that are not in a table file yet.
 //!
 //! A write appends to a few lists ([`entries`]) and to a hash [`table`]. Most memtables are never read in order, so the keys are sorted
-//! only for a [`range`], or once for the flush ([`sorted`]). It replaces the skip list of `lsm-tree` (docs/adr/0009).
+//! only for a [`range`], or once for the flush ([`sorted`]). It replaces the skip list of `lsm-tree` (docs/internals/adr/0009).
 //!
 //! The applier and the readers hold the lock of the entries for a bounded number of them at a time. A reader never sees part of a
 //! batch, because the batch's number is published only after its last write.

@@ -4,7 +4,7 @@
 //! orders the tables, and [`merge`] keeps them few and free of garbage, at the [`pace`] of the writes and within the free [`space`]. Each
 //! change is a [`commit`] of a [`version`] and a [`manifest`], in the directory that [`layout`] describes, with few [`syncs`] in a row. Readers hold a [`view`],
 //! and [`holds`] tracks the long ones. Threads, the clock and the free space come from the [`host`].
-//! `docs/design/store-format.md` has the files byte by byte and every rule with its reason.
+//! `docs/internals/design/store-format.md` has the files byte by byte and every rule with its reason.
 //!
 //! Invariants:
 //! - A batch is one sequence number of the tree, and its mark is a key written with it. Sequence numbers are the

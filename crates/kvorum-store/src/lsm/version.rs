@@ -2,7 +2,7 @@
 //!
 //! A version file is an archive of named sections. This release reads the section `kvorum`. While a member may still roll back, the file
 //! also has the sections that `lsm-tree` opens in earlier releases. A file of such a release has only those.
-//! `docs/design/store-format.md` has the bytes.
+//! `docs/internals/design/store-format.md` has the bytes.
 
 use std::fs;
 use std::io::{self, Write};

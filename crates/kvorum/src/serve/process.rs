@@ -31,7 +31,7 @@ pub fn raise_open_files() {
     }
 }
 
-/// Turns transparent huge pages off for this process, also where the system gives them to all. See docs/adr/0006.
+/// Turns transparent huge pages off for this process, also where the system gives them to all. See docs/internals/adr/0006.
 pub fn refuse_huge_pages() {
     // A kernel or emulator that refuses the call costs only memory.
     #[cfg(target_os = "linux")]

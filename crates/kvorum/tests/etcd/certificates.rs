@@ -1,5 +1,5 @@
 //! Sets of certificates that `openssl` makes, given to etcd and to kvorum, each with its own `etcdctl`. Both must serve or
-//! refuse a set, unless docs/etcd.md lists the difference. Where both serve it, etcd's client must work with kvorum too,
+//! refuse a set, unless docs/reference/etcd.md lists the difference. Where both serve it, etcd's client must work with kvorum too,
 //! and kvorum must refuse a forged twin of the client's certificate.
 //!
 //! - `KVORUM_DIFF_SETS` runs only the sets whose name contains its value.
@@ -72,7 +72,11 @@ async fn certificates_are_served_and_refused_as_by_etcd() {
 
 #[test]
 fn each_difference_in_certificates_is_documented() {
-    let page = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/etcd.md")).unwrap();
+    let page = fs::read_to_string(concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../docs/reference/etcd.md"
+    ))
+    .unwrap();
     let page = page.split_whitespace().collect::<Vec<_>>().join(" ");
     let section = page
         .split("### ")
@@ -82,7 +86,7 @@ fn each_difference_in_certificates_is_documented() {
         if let Expected::OnlyEtcd(_, listed) | Expected::OnlyKvorum(listed) = expected {
             assert!(
                 section.contains(listed),
-                "{name}: `{listed}` is not in docs/etcd.md"
+                "{name}: `{listed}` is not in docs/reference/etcd.md"
             );
         }
     }

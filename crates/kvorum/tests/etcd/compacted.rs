@@ -111,7 +111,7 @@ async fn a_watch_below_the_compaction_is_canceled_without_reason_or_revision() {
     assert_eq!(all[0], all[1]);
 }
 
-/// Meant to differ (`docs/api.md`): what the reference answers at a compacted revision is the hash that it took while
+/// Meant to differ (`docs/reference/api.md`): what the reference answers at a compacted revision is the hash that it took while
 /// it compacted there, of the state before. Above it both are the same.
 #[tokio::test]
 #[ignore = "needs the reference: tests/etcd-diff/run"]

@@ -19,7 +19,7 @@ pub fn identity_number(member: &Member, key: &str) -> u128 {
     u128::from_str_radix(line.unwrap().trim(), 16).unwrap()
 }
 
-/// The mark of a member's log: its identity without the names, see `docs/design/log-format.md`.
+/// The mark of a member's log: its identity without the names, see `docs/internals/design/log-format.md`.
 pub fn log_mark(member: &Member) -> Vec<u8> {
     let value = |key| identity_number(member, key);
     let mut mark = value("token-hash ").to_le_bytes().to_vec();

@@ -110,7 +110,7 @@ impl Branch {
         self
     }
 
-    /// The cluster that `survivor` forces, with the note that docs/design/state-format.md describes.
+    /// The cluster that `survivor` forces, with the note that docs/internals/design/state-format.md describes.
     fn forced(&self, survivor: MemberId, boot: u64) -> Branch {
         let others = self
             .configuration
@@ -265,7 +265,7 @@ fn forced_cluster_does_not_yield_even_to_a_later_configuration() {
     let replaced = trunk.restarted(2).with(4).with(5).without(2).without(3);
     let mut alone = trunk.restarted(3).without(2).without(3);
     assert!(alone.yields(1, &replaced, &[4, 5]));
-    // The note of a forcing, as docs/design/state-format.md describes it.
+    // The note of a forcing, as docs/internals/design/state-format.md describes it.
     alone.run(Command::RemoveMember(0xff_5552 << 40));
     assert!(!alone.yields(1, &replaced, &[4, 5]));
 }

@@ -58,7 +58,7 @@ pub enum Kind {
 /// How kvorum handles a flag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Support {
-    /// Supported. The table in `docs/etcd.md` lists any differences from etcd.
+    /// Supported. The table in `docs/reference/etcd.md` lists any differences from etcd.
     Effect,
     /// Deprecated in favor of the flag with this name.
     Renamed(&'static str),

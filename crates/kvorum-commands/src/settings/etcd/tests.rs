@@ -718,10 +718,10 @@ fn members_are_initial_or_join() {
     );
 }
 
-/// Checks that the table in `docs/etcd.md` has every flag. Deprecated names may be missing.
+/// Checks that the table in `docs/reference/etcd.md` has every flag. Deprecated names may be missing.
 #[test]
 fn the_documentation_has_every_flag() {
-    let text = include_str!("../../../../../docs/etcd.md");
+    let text = include_str!("../../../../../docs/reference/etcd.md");
     for flag in FLAGS.iter().filter(|flag| flag.name != "until-stdin-closes") {
         let is_old_name = matches!(flag.support, Support::Renamed(_) | Support::Gate(_));
         assert!(

@@ -18,9 +18,9 @@ const SETTINGS_INTRODUCTION: &str = "\
 
 The settings of `kvorum serve`. Each is a flag (`--data-dir`), a variable (`KVORUM_DATA_DIR`) and a key in the TOML file that
 `--config` names (`data-dir`). A flag takes precedence over a variable, and a variable over the file. `kvorum config` prints the
-effective values, each with its origin. The default sizes of caches and buffers [shrink with the memory](../operations/sizing.md).
+effective values, each with its origin. The default sizes of caches and buffers [shrink with the memory](sizing.md).
 
-`kvorum etcd` has [etcd's flags](../etcd.md) instead.
+`kvorum etcd` has [etcd's flags](etcd.md) instead.
 ";
 
 /// Help text as Markdown on one line. Code spans stay, and nothing else is markup.
@@ -179,7 +179,7 @@ fn commands_page() -> String {
     let shared: Vec<String> = shared.map(own_row).collect();
     let mut text =
         "# Commands\n\n`kvorum COMMAND --help` prints the same, and `kvorum version` the version. \
-                    The commands of `etcdctl` have [their own page](../etcdctl.md).\n\n"
+                    The commands of `etcdctl` have [their own page](etcdctl.md).\n\n"
             .to_owned();
     for group in GROUPS {
         let links: Vec<String> = group

@@ -2,7 +2,7 @@
 
 use Expected::*;
 
-/// `words` are in the error or the log of kvorum. `listed` is in docs/etcd.md, where that explains the difference.
+/// `words` are in the error or the log of kvorum. `listed` is in docs/reference/etcd.md, where that explains the difference.
 #[derive(Clone, Copy, Debug)]
 pub enum Expected {
     Served,

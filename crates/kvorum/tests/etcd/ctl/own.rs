@@ -49,7 +49,7 @@ impl Side {
     }
 }
 
-/// The differences of `docs/etcdctl.md` that one command shows: the command, then the exit code of `kvorum etcdctl` and
+/// The differences of `docs/reference/etcdctl.md` that one command shows: the command, then the exit code of `kvorum etcdctl` and
 /// a part of its output, then the exit code of etcd's own.
 const INTENDED: &[(Row, i32, &str, i32)] = &[
     (Row("version", "", Text), 0, "API version: 3.6", 0),
