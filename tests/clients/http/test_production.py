@@ -106,6 +106,7 @@ def test_recipes_run_as_printed(cluster, programs, proxy, http, way):
 
     first.kill()
     contenders = http.get(f"{urls[0]}/v1/keys?prefix=shop/leader/").json()["keys"]
+    assert [record["version"] for record in contenders] == [1], "the candidates write without a change of leader"
     [lease] = (record["lease"] for record in contenders if record["value"] == "10.0.1.1:80")
     http.delete(f"{urls[0]}/v1/leases/{lease}").raise_for_status()
     wait_for("the second candidate leads", lambda: "leading" in second.lines()[-1], second.warnings)

@@ -8,6 +8,7 @@ use kvorum_cli::escape;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
 use kvorum_cli::moment::format_time;
+use kvorum_client::proto::EtcdError;
 use kvorum_client::proto::v1::ApiToken;
 use kvorum_client::{Client, Code, Error};
 use kvorum_model::shell::word;
@@ -125,6 +126,9 @@ async fn execute(action: TokenAction, args: ClientArgs) -> Result<(), Failure> {
 fn failure(error: Error) -> Failure {
     match is_unsupported(&error) {
         true => Failure::error("the server has no API tokens; they need kvorum 0.8.0 on all members"),
+        false if EtcdError::AuthenticationOff.is_in(&error.to_string()) => {
+            Failure::from(error).advise("tokens need it; see `kvorum auth apply`")
+        }
         false => error.into(),
     }
 }
