@@ -1,5 +1,6 @@
 //! The pages in `docs/reference` are those of the command line's definition. With `KVORUM_GENERATE=1` they are written first.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
@@ -12,6 +13,11 @@ use crate::command::GROUPS;
 
 const GENERATE: &str = "KVORUM_GENERATE=1 cargo test --workspace --bin kvorum reference";
 const TABLE_HEAD: &str = "| name | variable | default | meaning |\n|---|---|---|---|\n";
+/// An argument's item of up to this length is repeated, because a link would be no easier to read.
+const REPEATED_BYTES_MAX: usize = 60;
+
+/// For the item of each argument so far, a link to the first section that has it.
+type Described = BTreeMap<String, String>;
 
 const SETTINGS_INTRODUCTION: &str = "\
 # Settings
@@ -63,8 +69,14 @@ fn default_and_meaning(arg: &Arg) -> (String, String) {
     (markdown(&default), markdown(&help))
 }
 
-fn row(arg: &Arg, variable: &str) -> String {
-    let (default, mut meaning) = default_and_meaning(arg);
+fn label(arg: &Arg) -> String {
+    let short = arg.get_short().map(|short| format!("`-{short}`, "));
+    short.unwrap_or_default() + &code(&arg.to_string())
+}
+
+/// The possible values, each after a line break.
+fn choices(arg: &Arg) -> String {
+    let mut text = String::new();
     for value in arg
         .get_possible_values()
         .iter()
@@ -73,15 +85,52 @@ fn row(arg: &Arg, variable: &str) -> String {
         let help = value
             .get_help()
             .map(|help| format!(": {}", markdown(&help.to_string())));
-        meaning += &format!("<br>{}{}", code(value.get_name()), help.unwrap_or_default());
+        text += &format!("<br>{}{}", code(value.get_name()), help.unwrap_or_default());
     }
-    let short = arg.get_short().map(|short| format!("`-{short}`, "));
-    let name = short.unwrap_or_default() + &code(&arg.to_string());
-    format!("| {name} | {} | {default} | {meaning} |\n", code(variable))
+    text
+}
+
+fn row(arg: &Arg, variable: &str) -> String {
+    let (default, meaning) = default_and_meaning(arg);
+    let (name, variable, values) = (label(arg), code(variable), choices(arg));
+    format!("| {name} | {variable} | {default} | {meaning}{values} |\n")
 }
 
 fn own_row(arg: &Arg) -> String {
     row(arg, &arg.get_env().unwrap_or_default().to_string_lossy())
+}
+
+/// An argument as the item of a list. Few have a variable or a default, so a table would be mostly empty.
+fn item(arg: &Arg) -> String {
+    let (default, meaning) = default_and_meaning(arg);
+    let mut text = format!("- {}", label(arg));
+    if let Some(variable) = arg.get_env() {
+        text += &format!(" or {}", code(&variable.to_string_lossy()));
+    }
+    text += &format!(": {meaning}");
+    if !default.is_empty() {
+        text += &format!(" (default: {default})");
+    }
+    format!("{text}{}\n", choices(arg))
+}
+
+/// The list of `args` in the section with this `link`. It ends with those that earlier sections describe.
+fn list(args: &[&Arg], link: &str, described: &mut Described) -> String {
+    let mut text = String::new();
+    let mut repeated = BTreeMap::<String, Vec<String>>::new();
+    for &arg in args {
+        let line = item(arg);
+        let first = described.entry(line.clone()).or_insert_with(|| link.to_owned());
+        if first.as_str() == link || line.len() <= REPEATED_BYTES_MAX {
+            text += &line;
+        } else {
+            repeated.entry(first.clone()).or_default().push(label(arg));
+        }
+    }
+    for (first, labels) in repeated {
+        text += &format!("- {}: see {first}\n", labels.join(", "));
+    }
+    text + "\n"
 }
 
 fn shown(command: &Command) -> impl Iterator<Item = &Arg> {
@@ -100,17 +149,15 @@ fn sentence(text: &str) -> String {
 }
 
 /// The section of a command and those of its subcommands. `shared` has the rows of the client options.
-fn section(command: &Command, level: usize, shared: &[String]) -> String {
+fn section(command: &Command, level: usize, shared: &[String], described: &mut Described) -> String {
     let name = command.get_bin_name().expect("the definition is built");
     let about = command
         .get_long_about()
         .or(command.get_about())
         .map(ToString::to_string);
-    let mut text = format!(
-        "{} {name}\n\n{}",
-        "#".repeat(level),
-        sentence(&about.unwrap_or_default())
-    );
+    let about = about.unwrap_or_default();
+    let paragraphs: Vec<String> = about.split("\n\n").map(sentence).collect();
+    let mut text = format!("{} {name}\n\n{}", "#".repeat(level), paragraphs.join(" "));
     for alias in command.get_visible_aliases() {
         text += &format!(" Also called `{alias}`.");
     }
@@ -118,7 +165,8 @@ fn section(command: &Command, level: usize, shared: &[String]) -> String {
     let usage = command.clone().render_usage().to_string();
     let example = command.get_before_help().map(|example| format!("\n\n{example}"));
     text += &block(&(usage + &example.unwrap_or_default()));
-    text += &options(command, shared);
+    let link = format!("[{name}](#{})", name.replace(' ', "-"));
+    text += &options(command, &link, shared, described);
     let notes = command
         .get_after_long_help()
         .or(command.get_after_help())
@@ -129,17 +177,17 @@ fn section(command: &Command, level: usize, shared: &[String]) -> String {
         notes if notes.contains('\n') => text += &block(notes),
         notes => text += &format!("{}\n\n", markdown(notes)),
     }
-    if notes.contains(moment::HELP) {
-        text += "See [moments](#moments) for MOMENT.\n\n";
-    }
     let subcommands = command
         .get_subcommands()
         .filter(|inner| inner.get_name() != "help" && !inner.is_hide_set());
-    subcommands.fold(text, |text, inner| text + &section(inner, level + 1, shared))
+    for inner in subcommands {
+        text += &section(inner, level + 1, shared, described);
+    }
+    text
 }
 
-/// The tables of a command's arguments, without those that have their own page or section.
-fn options(command: &Command, shared: &[String]) -> String {
+/// The lists of a command's arguments, without those that have their own page or section.
+fn options(command: &Command, link: &str, shared: &[String], described: &mut Described) -> String {
     let mut args: Vec<&Arg> = shown(command).collect();
     let mut text = String::new();
     if args
@@ -147,7 +195,6 @@ fn options(command: &Command, shared: &[String]) -> String {
         .any(|arg| arg.get_id() == "endpoints" && arg.get_help_heading().is_some())
     {
         args.retain(|arg| !shared.contains(&own_row(arg)));
-        text += "It takes the [client options](#client-options).\n\n";
     } else if args.iter().any(|arg| arg.get_id() == "listen-peer") {
         let settings = Flags::augment_args(Command::new("settings"));
         args.retain(|arg| {
@@ -155,7 +202,9 @@ fn options(command: &Command, shared: &[String]) -> String {
                 .get_arguments()
                 .all(|setting| setting.get_id() != arg.get_id())
         });
-        text += "It takes all [settings](settings.md).\n\n";
+        text += "It takes only the [settings](settings.md) and these arguments:\n\n";
+    } else if !args.is_empty() {
+        text += "It takes only these arguments:\n\n";
     }
     // An option that follows the shared ones has their heading by accident.
     let heading = |arg: &Arg| {
@@ -165,8 +214,7 @@ fn options(command: &Command, shared: &[String]) -> String {
     };
     for group in args.chunk_by(|a, b| heading(a) == heading(b)) {
         text.extend(heading(group[0]).map(|heading| format!("{heading}:\n\n")));
-        let rows: String = group.iter().map(|arg| own_row(arg)).collect();
-        text += &format!("{TABLE_HEAD}{rows}\n");
+        text += &list(group, link, described);
     }
     text
 }
@@ -175,8 +223,11 @@ fn commands_page() -> String {
     let mut program = commands();
     program.build();
     let find = |name: &str| program.find_subcommand(name).expect("the command exists");
-    let shared = shown(find("status")).filter(|arg| arg.get_help_heading().is_some());
-    let shared: Vec<String> = shared.map(own_row).collect();
+    let (mut shared, mut described) = (Vec::<String>::new(), Described::new());
+    for arg in shown(find("status")).filter(|arg| arg.get_help_heading().is_some()) {
+        shared.push(own_row(arg));
+        described.insert(item(arg), "[client options](#client-options)".to_owned());
+    }
     let mut text =
         "# Commands\n\n`kvorum COMMAND --help` prints the same, and `kvorum version` the version. \
                     The commands of `etcdctl` have [their own page](etcdctl.md).\n\n"
@@ -189,7 +240,9 @@ fn commands_page() -> String {
             .collect();
         text += &format!("- {}: {}\n", group.heading, links.join(", "));
     }
-    text += &format!("\n## Client options\n\n{TABLE_HEAD}{}\n", shared.concat());
+    text +=
+        "\n## Client options\n\nA command also takes these options, unless its section says otherwise.\n\n";
+    text += &format!("{TABLE_HEAD}{}\n", shared.concat());
     text += &format!("## Moments\n\n{}\n\n", markdown(moment::HELP));
     text += &format!(
         "## Exit codes\n\n{}",
@@ -198,7 +251,7 @@ fn commands_page() -> String {
     for group in GROUPS {
         text += &format!("## {}\n\n", group.heading);
         for command in group.commands(&program) {
-            text += &section(command, 3, &shared);
+            text += &section(command, 3, &shared, &mut described);
         }
     }
     text
