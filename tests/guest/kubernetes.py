@@ -82,7 +82,9 @@ class Node:
 
     def init(self, store_tag: str, script: str = "kubeadm init --config kubeadm.yaml") -> None:
         """Writes the manual's kubeadm.yaml with this tag, and creates the cluster with the script."""
-        printed = manual.block("docs/migration/kubernetes.md", "kind: ClusterConfiguration").replace(STORE_TAG, store_tag)
+        printed = manual.block("docs/migration/kubernetes.md", "kind: ClusterConfiguration").replace(
+            STORE_TAG, store_tag
+        )
         additions = (host.HERE / "node/kubeadm.yaml").read_text()
         self.guest.write("/root/kubeadm.yaml", f"{printed}\nkubernetesVersion: v{VERSION}\n{additions}")
         self.guest.run(script, STEP_TIMEOUT_S)
