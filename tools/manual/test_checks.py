@@ -10,11 +10,11 @@ from stage import stage
 from transcript import Block, Mismatch, Terminal
 
 SOUND = {
-    "docs/SUMMARY.md": "[Home](README.md)\n- [Kept](guarantees.md)\n# For contributors\n- [Notes](../NOTES.md)\n",
+    "docs/SUMMARY.md": "[Home](README.md)\n- [Kept](reference/guarantees.md)\n# For contributors\n- [Notes](../NOTES.md)\n",
     "docs/README.md": "# Home\n\n## The `top` list\n\n[a](../NOTES.md#notes), `[b](code.md)`\n",
-    "docs/guarantees.md": "# Guarantees\n\n### Kept\n\n[`is_kept`](../src/kept.rs)\n",
+    "docs/reference/guarantees.md": "# Guarantees\n\n### Kept\n\n[`is_kept`](../../src/kept.rs)\n",
     "NOTES.md": "# Notes\n\n[a](docs/README.md#the-top-list)\n",
-    "src/kept.rs": "// docs/guarantees.md#kept\n#[test]\nfn is_kept() {}\nfn helper() {}\n",
+    "src/kept.rs": "// docs/reference/guarantees.md#kept\n#[test]\nfn is_kept() {}\nfn helper() {}\n",
 }
 
 
@@ -43,8 +43,8 @@ class Checks(unittest.TestCase):
             ("src/kept.rs", "// docs/README.md#gone", "has no heading #gone"),
             ("NOTES.md", "`set -a && . /etc/kvorum.env`", "as a script"),
             ("docs/more/new.md", "# New", "not in the book"),
-            ("docs/guarantees.md", "\n### Bare\n", "'Bare' names no test"),
-            ("docs/guarantees.md", "[`helper`](../src/kept.rs)", "has no test helper"),
+            ("docs/reference/guarantees.md", "\n### Bare\n", "'Bare' names no test"),
+            ("docs/reference/guarantees.md", "[`helper`](../../src/kept.rs)", "has no test helper"),
         ]:
             with self.subTest(addition):
                 [found] = self.faults({file: SOUND.get(file, "") + addition})
