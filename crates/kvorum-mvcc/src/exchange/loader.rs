@@ -1,9 +1,10 @@
 //! Builds a store from versions that come in the order of their revisions.
 //!
 //! Memory does not grow with the data. The first pass stores the versions. The second reads them back key by key, which shows
-//! the predecessor of each change, the live keys and their leases.
+//! the predecessor of each change, the live keys and their leases. It needs only the heads of large values.
 
 use std::collections::BTreeSet;
+use std::ops::Bound;
 
 use bytes::Bytes;
 use kvorum_model::{EventKind, Revision, limits};
@@ -14,12 +15,12 @@ use super::{Extras, Version};
 use crate::auth::AuthState;
 use crate::features::FEATURE_LEVEL;
 use crate::layout::{
-    Change, DATA, is_live, raw_key, read_record, record_sub, split_data_key, write_change, write_delete,
+    Change, DATA, is_live, raw_key, read_head, record_sub, split_data_key, write_change, write_delete,
     write_put,
 };
 use crate::leases::{LeaseRecord, attachment_write, grant_write};
 use crate::machine::{OpenError, Options, StateMachine};
-use crate::records::{Write, prefixed};
+use crate::records::Write;
 use crate::retention::Retention;
 use crate::state::{ClusterState, STATE_KEY, State};
 
@@ -196,10 +197,11 @@ impl<S: Store> Loader<S> {
         // The change that waits for its predecessor, which is the next record if that has the same key.
         let mut newer: Option<Change> = None;
         let view = self.store.view();
-        for item in prefixed(&view, &[DATA]) {
+        let [from, to] = [DATA, DATA + 1].map(|byte| Bytes::from(vec![byte]));
+        for item in view.lazy_range(Bound::Included(from), Bound::Excluded(to)) {
             view.renew();
             let (stored, record) = item?;
-            let ((prefix, main), is_live) = (split_data_key(&stored)?, is_live(&record)?);
+            let ((prefix, main), is_live) = (split_data_key(&stored)?, is_live(record.head())?);
             let is_newest = retention.begins(prefix);
             let is_kept = retention.keeps(main, is_live);
             if let Some(change) = newer.take() {
@@ -213,7 +215,7 @@ impl<S: Store> Loader<S> {
             } else if main > compacted {
                 newer = Some(Change {
                     main,
-                    sub: record_sub(&record)?,
+                    sub: record_sub(record.head())?,
                     kind: if is_live {
                         EventKind::Put
                     } else {
@@ -223,7 +225,7 @@ impl<S: Store> Loader<S> {
                     key: raw_key(&stored)?,
                 });
             }
-            if is_newest && let Some(kv) = read_record(&stored, &record)? {
+            if is_newest && let Some((kv, _)) = read_head(&stored, &record)? {
                 live_keys += 1;
                 match kv.lease {
                     0 => {}

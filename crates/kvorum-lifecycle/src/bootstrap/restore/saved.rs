@@ -2,7 +2,10 @@
 
 use std::fs::File;
 use std::io::{self, BufReader, Cursor, Read, Write};
+use std::panic::resume_unwind;
 use std::path::Path;
+use std::sync::mpsc::sync_channel;
+use std::thread;
 
 use bytes::Bytes;
 use flate2::read::MultiGzDecoder;
@@ -17,6 +20,8 @@ pub(super) const HASH_BYTES: usize = 32;
 /// Maximum padding before the checksum of a snapshot file. The snapshot is padded to a multiple of 512 bytes.
 const PADDING_BYTES_MAX: usize = 511;
 const BUFFER_BYTES: usize = 1 << 20;
+/// So many frames may wait for the thread that hashes them.
+const UNHASHED_FRAMES_MAX: usize = 2;
 /// Enough of a file to tell its format.
 const START_BYTES: u64 = 512;
 const GZIP: &[u8] = b"\x1f\x8b";
@@ -109,18 +114,57 @@ pub(super) fn read_frames(
     snapshot: &mut dyn Read,
     take: &mut dyn FnMut(Bytes) -> Result<bool, SnapshotError>,
 ) -> Result<([u8; HASH_BYTES], u64), Error> {
-    let (mut hash, mut total) = (Sha256::new(), 0);
-    let mut is_complete = false;
-    while !is_complete {
-        let mut frame = vec![0; FRAME_HEADER_BYTES];
-        read_whole(snapshot, &mut frame)?;
-        let bytes = frame_bytes(&frame)?;
-        frame.resize(bytes, 0);
-        read_whole(snapshot, &mut frame[FRAME_HEADER_BYTES..])?;
-        hash.update(&frame);
-        total += bytes as u64;
-        is_complete = take(Bytes::from(frame))?;
-    }
+    let (to_hash, unhashed) = sync_channel::<Bytes>(UNHASHED_FRAMES_MAX);
+    let input = &mut *snapshot;
+    let (hash, total) = hash_beside(
+        move || unhashed.iter().fold(Sha256::new(), Sha256::chain_update),
+        move || -> Result<u64, Error> {
+            let mut total = 0;
+            loop {
+                let frame = read_frame(input)?;
+                total += frame.len() as u64;
+                to_hash
+                    .send(frame.clone())
+                    .expect("frames are hashed until the channel closes");
+                if take(frame)? {
+                    return Ok(total);
+                }
+            }
+        },
+    )?;
+    check_end(snapshot, hash, total?)
+}
+
+/// Runs `hash` on another thread during `work`, because the checksum of a file can take as long as loading it.
+pub(super) fn hash_beside<H: Send, W>(
+    hash: impl FnOnce() -> H + Send,
+    work: impl FnOnce() -> W,
+) -> io::Result<(H, W)> {
+    thread::scope(|scope| {
+        let hashing = thread::Builder::new().name("snapshot-hash".into());
+        let hashing = hashing.spawn_scoped(scope, hash)?;
+        let worked = work();
+        Ok((
+            hashing.join().unwrap_or_else(|panic| resume_unwind(panic)),
+            worked,
+        ))
+    })
+}
+
+fn read_frame(snapshot: &mut dyn Read) -> Result<Bytes, Error> {
+    let mut frame = vec![0; FRAME_HEADER_BYTES];
+    read_whole(snapshot, &mut frame)?;
+    frame.resize(frame_bytes(&frame)?, 0);
+    read_whole(snapshot, &mut frame[FRAME_HEADER_BYTES..])?;
+    Ok(frame.into())
+}
+
+/// Checks what follows `total` bytes of frames with this `hash`. Returns the result of [`read_frames`].
+fn check_end(
+    snapshot: &mut dyn Read,
+    mut hash: Sha256,
+    mut total: u64,
+) -> Result<([u8; HASH_BYTES], u64), Error> {
     let sha256 = hash.clone().finalize().into();
     let rest_bytes_max = PADDING_BYTES_MAX + HASH_BYTES;
     let mut rest = Vec::with_capacity(rest_bytes_max + 1);

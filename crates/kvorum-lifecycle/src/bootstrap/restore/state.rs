@@ -1,6 +1,7 @@
 //! Reads an old cluster's state into a new store, and makes it the beginning of a new cluster.
 
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use kvorum_backup::Point;
@@ -13,7 +14,7 @@ use kvorum_mvcc::{Founding, LsmStore, SnapshotSink, StateMachine, StoreError};
 use kvorum_options::MemberOptions;
 use kvorum_raft::Configuration;
 
-use super::saved::{Saved, read_frames};
+use super::saved::{Saved, hash_beside, read_frames};
 use super::survivor::{Survivor, store_only_warning};
 use super::{Error, ErrorKind, Progress, RestoreOptions, RestoreReport, Restored};
 
@@ -89,16 +90,24 @@ impl State {
             }
         };
         let database = Database::open(file.try_clone()?).map_err(invalid)?;
-        if !how.skip_hash_check {
-            if !database.has_hash().map_err(invalid)? {
-                return Err(ErrorKind::Damaged.because(
-                    "invalid snapshot: it does not end with a checksum; save it again, or set --skip-hash-check if it \
-                     is a copy of member/snap/db",
-                ));
-            }
-            Database::check_hash(&file, &mut step("checking", progress)).map_err(invalid)?;
+        if !how.skip_hash_check && !database.has_hash().map_err(invalid)? {
+            return Err(ErrorKind::Damaged.because(
+                "invalid snapshot: it does not end with a checksum; save it again, or set --skip-hash-check if it \
+                 is a copy of member/snap/db",
+            ));
         }
-        let converted = database.convert(store, &mut step("restoring", progress));
+        let (skips_check, is_damaged) = (how.skip_hash_check, AtomicBool::new(false));
+        let check = || match skips_check {
+            true => Ok(()),
+            false => Database::check_hash(&file, &mut |_, _| true)
+                .map(drop)
+                .inspect_err(|_| is_damaged.store(true, Ordering::Relaxed)),
+        };
+        let mut report = step("restoring", progress);
+        let mut goes_on = |done, total| report(done, total) && !is_damaged.load(Ordering::Relaxed);
+        let (checked, converted) = hash_beside(check, || database.convert(store, &mut goes_on))?;
+        // A wrong checksum is the cause of whatever the conversion reports.
+        checked.map_err(invalid)?;
         Ok(State::converted(converted.map_err(invalid)?, 0))
     }
 
