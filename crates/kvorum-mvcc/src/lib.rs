@@ -67,7 +67,7 @@ pub use read::{
 };
 pub use snapshot::{
     FRAME_BYTES_MAX, FRAME_HEADER_BYTES, SnapshotCheck, SnapshotError, SnapshotHeader, SnapshotReader,
-    SnapshotSink, frame_bytes,
+    SnapshotSink, compress_frame, decompress_frame, frame_bytes,
 };
 pub use state::{ClusterState, HISTORY_MS, Settings};
 pub use terms::Terms;

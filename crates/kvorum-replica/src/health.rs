@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use kvorum_raft::{MemberId, Micros};
 
+use crate::commit_times::CommitTimes;
 use crate::damage::Rebuild;
 use crate::replica::Replica;
 use crate::retention::Setback;
@@ -15,6 +16,8 @@ pub struct Health {
     pub apply_lag: Micros,
     /// On the leader: how long entries wait for the disks of a majority, in steps of 50 ms.
     pub commit_lag: Micros,
+    /// How long entries have waited for their commit and for this member's disk, in microseconds.
+    pub commit_times: CommitTimes,
     /// How long this member delays its clients' writes under a heavy load, because a majority applies more slowly.
     pub write_delay: Micros,
     /// The peers that report a lag.
@@ -51,6 +54,7 @@ impl Replica {
         Health {
             apply_lag: self.slowness.apply.get(),
             commit_lag: self.slowness.commit.get(),
+            commit_times: self.commit_timer.times,
             write_delay: self.write_delay(),
             lagging: self.pacing.lagging(),
             writes_delayed: self.pacing.delayed_total,

@@ -20,6 +20,7 @@
 mod apply_driver;
 mod callers;
 mod clock;
+mod commit_times;
 mod damage;
 mod deletions;
 pub mod discovery;
@@ -54,6 +55,7 @@ mod wire;
 mod writes;
 
 pub use apply_driver::{Applications, ApplyDriver, ApplyError};
+pub use commit_times::CommitTimes;
 pub use damage::Rebuild;
 pub use deletions::{DiskRoom, Measured, Unmeasured};
 pub use health::Health;

@@ -8,6 +8,7 @@ use kvorum_raft::{Index, LogId, MemberId, MessageBody, Micros, Raft, Role, Seq, 
 
 use crate::callers::CanceledWrites;
 use crate::clock::{ClusterClock, WallClock};
+use crate::commit_times::CommitTimer;
 use crate::damage::Damage;
 use crate::deletions::Deletions;
 use crate::discovery::Wanted;
@@ -89,6 +90,7 @@ pub struct Replica {
     pub(crate) announce_at: Micros,
     pub(crate) pacing: Pacing,
     pub(crate) slowness: Slowness,
+    pub(crate) commit_timer: CommitTimer,
     pub(crate) retention: Retention,
     pub(crate) damage: Damage,
     pub(crate) reads: Reads,
@@ -177,6 +179,7 @@ impl Replica {
             announce_at: 0,
             pacing: Pacing::default(),
             slowness: Slowness::default(),
+            commit_timer: CommitTimer::default(),
             retention: Retention::default(),
             damage: Damage::default(),
             reads: Reads::default(),
@@ -288,6 +291,7 @@ impl Replica {
                 self.log_waits_since = self.now;
                 self.persisted = self.persisted.max(seq);
                 self.step_raft(context, kvorum_raft::Input::Persisted(seq));
+                self.time_commit();
                 if let Some(last) = self.installs.settled(self.persisted) {
                     context.out.push(Effect::InstallSettled(last));
                 }
@@ -466,6 +470,7 @@ impl Replica {
         }
         (self.known, self.known_since) = (role, self.now);
         self.slowness.forget_leader();
+        self.commit_timer.forget_leader();
         if role.1 != 0 && role.1 != self.id() {
             self.preference.predecessor = role.1;
         }
@@ -608,6 +613,9 @@ impl Replica {
                     self.log_waits_since = self.now;
                 }
                 self.issued = persist.seq;
+                if let Some(last) = persist.entries.last() {
+                    self.commit_timer.note_append(last.index, self.now);
+                }
                 context.out.push(Effect::Persist(persist));
             }
             Core::Send(message) => context.send(message.to, PeerBody::Raft(message)),
@@ -662,7 +670,10 @@ impl Replica {
             Core::Conflict { peer, why } => context.out.push(Effect::PeerConflicts { peer, why }),
             Core::Removed => self.removed(context),
             Core::Fatal(why) => context.out.push(Effect::Fatal(why)),
-            Core::Committed(index) => self.note_commit(index),
+            Core::Committed(index) => {
+                self.time_commit();
+                self.note_commit(index);
+            }
             Core::Role { .. } | Core::Config { .. } => {}
         }
     }

@@ -14,8 +14,8 @@ use kvorum_model::{
     Secret, Setting,
 };
 use kvorum_mvcc::{
-    ApplyEntry, Batch, FRAME_HEADER_BYTES, LsmStore, MemStore, Options, Payload, SnapshotSink, StateMachine,
-    Store, Wanted, lsm,
+    ApplyEntry, Batch, FRAME_BYTES_MAX, FRAME_HEADER_BYTES, LsmStore, MemStore, Options, Payload,
+    SnapshotSink, StateMachine, Store, Wanted, compress_frame, decompress_frame, lsm,
 };
 use kvorum_wal::disk::{Disk, DiskFile, write_all_at};
 use kvorum_wal::{Base, Entry, HardState, SimDisk, Wal, Write};
@@ -47,6 +47,12 @@ pub(crate) const TARGETS: &[Target] = &[
         name: "snapshot-file",
         examples: snapshot_file_examples,
         check: snapshot_file,
+        rounds: 1000,
+    },
+    Target {
+        name: "snapshot-frame",
+        examples: snapshot_frame_examples,
+        check: snapshot_frame,
         rounds: 1000,
     },
     Target {
@@ -341,6 +347,19 @@ fn snapshot_file(mut input: &[u8]) -> bool {
         &mut |_, _, _| {},
     )
     .is_ok()
+}
+
+fn snapshot_frame_examples() -> Vec<Vec<u8>> {
+    let example = |frames: Vec<Bytes>| compress_frame(frames[1].clone()).to_vec();
+    snapshots().into_iter().map(example).collect()
+}
+
+/// A frame as it arrives from a peer.
+fn snapshot_frame(input: &[u8]) -> bool {
+    let frame = decompress_frame(Bytes::copy_from_slice(input));
+    frame
+        .inspect(|frame| assert!(frame.len() <= FRAME_BYTES_MAX))
+        .is_ok()
 }
 
 const BETWEEN_PARTS: &[u8] = b"--part--";

@@ -181,10 +181,9 @@ pub(super) struct ChunkWriter {
 
 impl ChunkWriter {
     pub fn new(number: u64) -> Self {
-        ChunkWriter {
-            out: begin(b'C', number),
-            records: 0,
-        }
+        let mut out = begin(b'C', number);
+        out.reserve_exact(CHUNK_BYTES + HASH_BYTES - out.len());
+        ChunkWriter { out, records: 0 }
     }
 
     /// Whether the record finds room; the first always does.

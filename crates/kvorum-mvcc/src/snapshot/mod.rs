@@ -9,12 +9,14 @@
 //! and the transfer resumes at [`SnapshotSink::next_chunk`]. What was ingested is not a state before
 //! [`SnapshotSink::finish`] has compared it with the header.
 
+mod compression;
 mod format;
 mod reader;
 mod sink;
 #[cfg(test)]
 mod tests;
 
+pub use compression::{compress_frame, decompress_frame};
 pub use format::{FRAME_BYTES_MAX, FRAME_HEADER_BYTES, SnapshotHeader, frame_bytes};
 pub use reader::SnapshotReader;
 pub use sink::{SnapshotCheck, SnapshotSink};

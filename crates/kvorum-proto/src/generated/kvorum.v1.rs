@@ -592,6 +592,9 @@ pub struct SnapshotDone {
     /// If not: the chunk to resume at.
     #[prost(uint64, tag = "2")]
     pub next_chunk: u64,
+    /// In the response to an offer without chunks: the receiver also reads compressed chunks. Versions before 0.8.0 do not.
+    #[prost(bool, tag = "3")]
+    pub reads_compressed: bool,
 }
 /// What a member does in its term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]

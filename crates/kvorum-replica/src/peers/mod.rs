@@ -5,7 +5,7 @@
 //! messages of the handshake, and `acquaintance` checks them. `bootstrap_refusals` decides whether an initial member
 //! may create the cluster. `addresses` and `dialer` decide where and when to try a peer. `outages` decides what to log
 //! about unreachable peers. `verdicts` evaluates what the others say about this member. `transfers` limits the attempts
-//! to send a snapshot.
+//! to send a snapshot, and `transfer_rate` their speed.
 
 mod acquaintance;
 mod addresses;
@@ -14,6 +14,7 @@ mod dialer;
 mod hello;
 mod links;
 mod outages;
+mod transfer_rate;
 mod transfers;
 mod verdicts;
 
@@ -23,5 +24,6 @@ pub use dialer::{Backoff, Dialer, PATIENCE};
 pub use hello::{Hello, PROTOCOL, Rejection, announcing};
 pub use links::{Inquiry, Links, REMOVED_PEER_GRACE};
 pub use outages::{Failure, Leaderless};
+pub use transfer_rate::{Sent, TransferRate};
 pub use transfers::Tries;
 pub use verdicts::{Conclusion, Responder, Verdict};

@@ -359,6 +359,7 @@ impl Network {
             notices: notices.clone(),
             runtime: runtime.clone(),
             state: apply.machine().reader(),
+            health: delays.health.subscribe(),
             rebuilds: Arc::new(Semaphore::new(1)),
         };
         let receiver = SnapshotReceiver::new(

@@ -293,9 +293,7 @@ impl PeerService {
             return sent.map(Response::new);
         }
         let peer_metrics = self.metrics.peers.of(hello.member);
-        let received = self
-            .snapshots
-            .receive(first, chunks, &peer_metrics.snapshots_received);
+        let received = self.snapshots.receive(first, chunks, &peer_metrics);
         received.await.map(Response::new)
     }
 

@@ -5,6 +5,8 @@
 //! loaded, and the sender resumes at the next one. A complete and verified snapshot is staged until the Raft core
 //! decides whether to install it.
 //!
+//! Frames are compressed for a receiver that says that it reads them. [`TransferRate`] decides how fast they are sent.
+//!
 //! The leader sends a snapshot when its Raft core says so. Any healthy member sends one to a peer that asks for it because
 //! its store is damaged (`rebuild`).
 
@@ -12,17 +14,21 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_api::metrics::Transfers;
+use kvorum_api::clock;
+use kvorum_api::metrics::{Counter, PeerMetrics};
 use kvorum_datadir::claim::Anchors;
 use kvorum_mvcc::lsm::{self, Installer};
-use kvorum_mvcc::{LsmStore, Reader, SnapshotError, SnapshotReader, SnapshotSink, StateMachine, Store};
+use kvorum_mvcc::{
+    LsmStore, Reader, SnapshotError, SnapshotReader, SnapshotSink, StateMachine, Store, compress_frame,
+    decompress_frame,
+};
 use kvorum_proto::kvorum::v1::{SnapshotChunk, SnapshotDone, SnapshotOffer};
 use kvorum_raft::{Configuration, LogId, Message, MessageBody, SnapshotMeta};
-use kvorum_replica::peers::Tries;
-use kvorum_replica::{Input, Staged};
+use kvorum_replica::peers::{Sent, TransferRate, Tries};
+use kvorum_replica::{Health, Input, Staged};
 use sha2::{Digest, Sha256};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc, watch};
@@ -37,8 +43,12 @@ use crate::peers::rebuild::Rebuilder;
 
 /// Maximum number of frames that are buffered between the disk and the connection.
 const FRAMES_AHEAD: usize = 4;
-/// Maximum rate of one transfer, in bytes per second. It leaves bandwidth for the replication of the log.
-const RATE_BYTES: u64 = 64 * 1024 * 1024;
+/// The response when a whole snapshot has arrived.
+const COMPLETE: SnapshotDone = SnapshotDone {
+    complete: true,
+    next_chunk: 0,
+    reads_compressed: true,
+};
 
 type View = <LsmStore as Store>::View;
 /// Says whether a transfer must end, because its snapshot is no longer wanted.
@@ -109,6 +119,7 @@ pub(crate) struct SnapshotSender {
     pub(crate) notices: NoticeSender,
     pub(crate) runtime: Handle,
     pub(crate) state: Reader<LsmStore>,
+    pub(crate) health: watch::Receiver<Health>,
     /// Has one permit: this member sends one snapshot for a rebuild at a time.
     pub(crate) rebuilds: Arc<Semaphore>,
 }
@@ -205,10 +216,7 @@ impl SnapshotSender {
             .count(self.transfer(message, snapshot, true, Arc::new(|| false)))
             .await;
         sent.map_err(|status| Status::unavailable(status.message()))?;
-        Ok(SnapshotDone {
-            complete: true,
-            next_chunk: 0,
-        })
+        Ok(COMPLETE)
     }
 
     async fn transfer(
@@ -272,11 +280,11 @@ impl SnapshotSender {
             offer: Some(offer.clone()),
             ..Default::default()
         };
-        let resume_at = match client.snapshot(tokio_stream::iter([question])).await {
-            Ok(done) => done.into_inner().next_chunk,
+        let wanted = match client.snapshot(tokio_stream::iter([question])).await {
+            Ok(done) => done.into_inner(),
             Err(status) => return Ok((reader, Err(status))),
         };
-        tries.resumes_at(resume_at);
+        tries.resumes_at(wanted.next_chunk);
         let (chunks, receiver) = mpsc::channel(FRAMES_AHEAD);
         let first = SnapshotChunk {
             hello: Some(hello),
@@ -287,25 +295,9 @@ impl SnapshotSender {
             message: encoded(message),
             ..SnapshotChunk::default()
         };
-        let (notices, peer) = (self.notices.clone(), message.to);
-        let replica = self.net.shared.replica.clone();
-        let mut due = Instant::now();
-        let after_frame = move |bytes: u64| {
-            if is_obsolete() {
-                return Err(Status::cancelled("the snapshot is no longer wanted"));
-            }
-            notices(Notice::SnapshotProgress(peer));
-            if replica.is_ready() {
-                due += Duration::from_micros(bytes * 1_000_000 / RATE_BYTES);
-                std::thread::sleep(due.saturating_duration_since(Instant::now()));
-            } else {
-                // This leader has committed nothing yet. As after a recovery, its quorum may be waiting for this very snapshot.
-                due = Instant::now();
-            }
-            Ok(())
-        };
+        let after_frame = self.pacer(message.to, is_obsolete);
         let read = tokio::task::spawn_blocking(move || {
-            let result = stream_frames(&mut reader, resume_at, first, last, &chunks, after_frame);
+            let result = stream_frames(&mut reader, wanted, first, last, &chunks, after_frame);
             (reader, result)
         });
         let answer = client.snapshot(ReceiverStream::new(receiver)).await;
@@ -322,30 +314,56 @@ impl SnapshotSender {
         };
         Ok((reader, result))
     }
+
+    /// What follows each frame for `peer`: it reports the progress, and sleeps for as long as the rate requires.
+    fn pacer(&self, peer: u64, is_obsolete: IsObsolete) -> impl FnMut(Sent) -> Result<(), Status> + use<> {
+        let (sender, peer_metrics) = (self.clone(), self.net.peer_metrics(peer));
+        let mut rate = None;
+        move |sent| {
+            peer_metrics.sent_bytes.add(sent.wire_bytes);
+            if is_obsolete() {
+                return Err(Status::cancelled("the snapshot is no longer wanted"));
+            }
+            (sender.notices)(Notice::SnapshotProgress(peer));
+            // Otherwise this leader has committed nothing yet. As after a recovery, its quorum may be waiting for this very snapshot.
+            if sender.net.shared.replica.is_ready() {
+                // A copy, because the replica cannot publish its health while that is borrowed.
+                let (now, health) = (clock::now(), sender.health.borrow().clone());
+                let rate = rate.get_or_insert_with(|| TransferRate::new(now, &health));
+                std::thread::sleep(Duration::from_micros(rate.pause_after(sent, now, &health)));
+            }
+            Ok(())
+        }
+    }
 }
 
-/// Sends frames as fast as the receiver and `after_frame` allow. A closed connection is not an error here, because the
+/// Sends the `wanted` frames as fast as the receiver and `after_frame` allow. A closed connection is not an error here, because the
 /// RPC already reports it to the caller.
 fn stream_frames(
     reader: &mut SnapshotReader<View>,
-    resume_at: u64,
+    wanted: SnapshotDone,
     first: SnapshotChunk,
     last: SnapshotChunk,
     chunks: &mpsc::Sender<SnapshotChunk>,
-    mut after_frame: impl FnMut(u64) -> Result<(), Status>,
+    mut after_frame: impl FnMut(Sent) -> Result<(), Status>,
 ) -> Result<(), Status> {
     let unreadable =
         |error: kvorum_mvcc::StoreError| Status::internal(format!("cannot read the snapshot: {error}"));
     // 0 means that the receiver has no chunks, for example because it restarted.
-    match resume_at {
+    match wanted.next_chunk {
         0 => reader.restart(),
         chunk => reader.resume(chunk),
     }
     if chunks.blocking_send(first).is_err() {
         return Ok(());
     }
-    while let Some(data) = reader.next_frame().map_err(unreadable)? {
-        let bytes = data.len() as u64;
+    while let Some(frame) = reader.next_frame().map_err(unreadable)? {
+        let frame_bytes = frame.len() as u64;
+        let data = match wanted.reads_compressed {
+            true => compress_frame(frame),
+            false => frame,
+        };
+        let wire_bytes = data.len() as u64;
         if chunks
             .blocking_send(SnapshotChunk {
                 data,
@@ -355,10 +373,22 @@ fn stream_frames(
         {
             return Ok(());
         }
-        after_frame(bytes)?;
+        after_frame(Sent {
+            frame_bytes,
+            wire_bytes,
+        })?;
     }
     let _ = chunks.blocking_send(last);
     Ok(())
+}
+
+/// The response while a receiver lacks chunks.
+fn wanting(next_chunk: u64) -> SnapshotDone {
+    SnapshotDone {
+        complete: false,
+        next_chunk,
+        ..COMPLETE
+    }
 }
 
 /// The ID of a snapshot: a hash of the cluster ID, the sender's ID, and the snapshot's last entry. An interrupted transfer
@@ -472,19 +502,17 @@ impl SnapshotReceiver {
         &self,
         first: SnapshotChunk,
         mut chunks: Streaming<SnapshotChunk>,
-        transfers: &Transfers,
+        peer_metrics: &PeerMetrics,
     ) -> Result<SnapshotDone, Status> {
         let offer = first
             .offer
             .ok_or_else(|| Status::invalid_argument("the first chunk of the snapshot has no offer"))?;
         let Some(next) = chunks.message().await? else {
             self.shared.end_stream_of(&offer.id).await;
-            return Ok(SnapshotDone {
-                complete: false,
-                next_chunk: self.shared.next_chunk(&offer.id),
-            });
+            return Ok(wanting(self.shared.next_chunk(&offer.id)));
         };
-        transfers.count(self.load(offer, next, chunks)).await
+        let load = self.load(offer, next, chunks, &peer_metrics.received_bytes);
+        peer_metrics.snapshots_received.count(load).await
     }
 
     async fn load(
@@ -492,6 +520,7 @@ impl SnapshotReceiver {
         offer: SnapshotOffer,
         first: SnapshotChunk,
         mut chunks: Streaming<SnapshotChunk>,
+        received_bytes: &Counter,
     ) -> Result<SnapshotDone, Status> {
         let (frames, receiver) = mpsc::channel(FRAMES_AHEAD);
         let shared = self.shared.clone();
@@ -504,6 +533,7 @@ impl SnapshotReceiver {
         });
         let mut chunk = Some(first);
         while let Some(some) = chunk {
+            received_bytes.add(some.data.len() as u64);
             // Sending fails only if the `load` task has ended. Its result is returned below.
             if frames.send(some).await.is_err() {
                 break;
@@ -564,16 +594,12 @@ impl ReceiverShared {
             if !chunk.message.is_empty() {
                 return self.stage(partial.sink, chunk.message, is_rebuild);
             }
-            if let Err(error) = partial.sink.push(chunk.data) {
-                return Err(self.failure(error));
-            }
+            let pushed = decompress_frame(chunk.data).and_then(|frame| partial.sink.push(frame));
+            pushed.map_err(|error| self.failure(error))?;
         }
         let next_chunk = partial.sink.next_chunk();
         *self.partial.lock().expect("no panic while held") = Some(partial);
-        Ok(SnapshotDone {
-            complete: false,
-            next_chunk,
-        })
+        Ok(wanting(next_chunk))
     }
 
     /// Tells a failure of this member's disk from a bad snapshot.
@@ -623,10 +649,7 @@ impl ReceiverShared {
             },
         };
         (self.notices)(Notice::Input(input));
-        Ok(SnapshotDone {
-            complete: true,
-            next_chunk: 0,
-        })
+        Ok(COMPLETE)
     }
 }
 

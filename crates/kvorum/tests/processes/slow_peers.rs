@@ -10,6 +10,7 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 
 use crate::cluster::{Cluster, Member, PATIENCE};
+use crate::damage::incompressible;
 use crate::http::request;
 use crate::program::{eventually, run};
 
@@ -85,7 +86,7 @@ async fn cluster_with_values(count: usize) -> Cluster {
     let client = cluster.members[0].client();
     for number in 0..count {
         client
-            .put(format!("k{number}"), vec![7u8; VALUE_BYTES])
+            .put(format!("k{number}"), incompressible(VALUE_BYTES))
             .await
             .unwrap();
     }
@@ -125,13 +126,14 @@ async fn start_joiner(cluster: &Cluster, path: Path) -> Member {
     joiner
 }
 
-async fn check_join(cluster: &mut Cluster, path: Path) {
+async fn check_join(cluster: &mut Cluster, path: Path) -> Member {
     let goal = cluster.members[0].wait_for_status().await.commit_index;
     let joiner = start_joiner(cluster, path).await;
     eventually("the new member has the data", PATIENCE, async || {
         joiner.status().await.filter(|status| status.commit_index >= goal)
     })
     .await;
+    joiner
 }
 
 #[tokio::test]
@@ -163,13 +165,28 @@ async fn snapshot_resumes_for_as_long_as_it_advances() {
 }
 
 /// The sum of a metric over all peers.
-async fn snapshots_sent(member: &Member, metric: &str) -> Option<u64> {
+async fn network_metric(member: &Member, metric: &str) -> Option<u64> {
     let (_, page) = request("GET", &member.client, "/metrics", b"").await.ok()?;
-    let name = format!("etcd_network_snapshot_send_{metric}{{");
+    let name = format!("etcd_network_{metric}{{");
     let samples = page.lines().filter(|line| line.starts_with(&name));
     samples
         .map(|line| line.rsplit(' ').next()?.parse::<u64>().ok())
         .sum()
+}
+
+#[tokio::test]
+async fn snapshot_travels_compressed_and_resumes_among_raw_chunks() {
+    let mut cluster = cluster_with_values(2).await;
+    let client = cluster.members[0].client();
+    for key in ["a", "k0-a", "k0-b", "z"] {
+        client.put(key, vec![7u8; VALUE_BYTES]).await.unwrap();
+    }
+    drop_log(&mut cluster).await;
+    let joiner = check_join(&mut cluster, Path::Breaking).await;
+    let received = network_metric(&joiner, "peer_received_bytes_total").await;
+    assert_eq!(received.unwrap() as usize / VALUE_BYTES, 2);
+    let sent = network_metric(&cluster.members[0], "peer_sent_bytes_total").await;
+    assert!(sent.unwrap() as usize > 2 * VALUE_BYTES);
 }
 
 #[tokio::test]
@@ -187,7 +204,7 @@ async fn former_leader_ends_its_transfer() {
     let _far = start_joiner(&cluster, Path::Breaking).await;
     let wait_for_transfers = |count| {
         eventually("the number of transfers changes", PATIENCE, async move || {
-            (snapshots_sent(first, "inflights_total").await? == count).then_some(())
+            (network_metric(first, "snapshot_send_inflights_total").await? == count).then_some(())
         })
     };
     wait_for_transfers(1).await;
@@ -197,7 +214,7 @@ async fn former_leader_ends_its_transfer() {
     wait_for_transfers(0).await;
 
     // It has neither completed the transfer, nor used up its attempts.
-    assert_eq!(snapshots_sent(first, "success").await, Some(1));
+    assert_eq!(network_metric(first, "snapshot_send_success").await, Some(1));
     let log = std::fs::read_to_string(&first.log).unwrap();
     assert!(!log.contains("cannot send a snapshot"), "{log}");
 }

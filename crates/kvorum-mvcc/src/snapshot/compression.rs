@@ -1,0 +1,87 @@
+//! The compressed form of a frame. It exists only on the wire, so no hash and no file depends on it.
+//!
+//! ```text
+//! "kvZ" | u32 length of the frame | the frame as one LZ4 block
+//! ```
+
+use bytes::Bytes;
+use lz4_flex::block::{compress_into, decompress, get_maximum_output_size};
+
+use super::{FRAME_BYTES_MAX, SnapshotError};
+
+const MAGIC: &[u8; 3] = b"kvZ";
+
+/// The compressed form of `frame`, or `frame` itself if that is not larger.
+pub fn compress_frame(frame: Bytes) -> Bytes {
+    let length = u32::try_from(frame.len()).expect("a frame is far below 4 GiB");
+    let mut out = [&MAGIC[..], &length.to_le_bytes()].concat();
+    let start = out.len();
+    out.resize(start + get_maximum_output_size(frame.len()), 0);
+    let block_bytes = compress_into(&frame, &mut out[start..]).expect("there is room for the largest block");
+    out.truncate(start + block_bytes);
+    if out.len() < frame.len() {
+        out.into()
+    } else {
+        frame
+    }
+}
+
+/// Reverses [`compress_frame`], and allocates at most [`FRAME_BYTES_MAX`] for that. The frame's own checksum is not verified here.
+pub fn decompress_frame(received: Bytes) -> Result<Bytes, SnapshotError> {
+    let Some(compressed) = received.strip_prefix(MAGIC) else {
+        return Ok(received);
+    };
+    let malformed = || SnapshotError::Damaged("a frame cannot be decompressed");
+    let (length, block) = compressed.split_first_chunk().ok_or_else(malformed)?;
+    let length = u32::from_le_bytes(*length) as usize;
+    if length > FRAME_BYTES_MAX {
+        return Err(SnapshotError::Damaged("a frame is too long"));
+    }
+    let frame = decompress(block, length)
+        .ok()
+        .filter(|frame| frame.len() == length);
+    frame.map(Bytes::from).ok_or_else(malformed)
+}
+
+#[cfg(test)]
+mod tests {
+    use kvorum_testkit::Random;
+
+    use super::*;
+
+    fn frame(body: impl Iterator<Item = u8>) -> Bytes {
+        b"kvSC".iter().copied().chain(body).collect()
+    }
+
+    #[test]
+    fn a_frame_is_compressed_only_if_it_shrinks() {
+        let mut random = Random::new(1);
+        let noise = frame((0..5000).map(|_| random.next() as u8));
+        assert_eq!(compress_frame(noise.clone()), noise);
+        assert_eq!(decompress_frame(noise.clone()), Ok(noise));
+
+        let text = frame(b"apiVersion: v1".iter().copied().cycle().take(5000));
+        let compressed = compress_frame(text.clone());
+        assert!(compressed.len() < 100);
+        assert_eq!(decompress_frame(compressed), Ok(text));
+    }
+
+    #[test]
+    fn a_frame_with_a_wrong_length_or_a_cut_block_is_refused() {
+        let compressed = compress_frame(frame(std::iter::repeat_n(7, 996)));
+        let with_length = |length: usize| {
+            let changed = [&MAGIC[..], &(length as u32).to_le_bytes(), &compressed[7..]];
+            decompress_frame(changed.concat().into())
+        };
+        let malformed = Err(SnapshotError::Damaged("a frame cannot be decompressed"));
+        assert!(with_length(1000).is_ok());
+        for length in [0, 999, 1001, FRAME_BYTES_MAX] {
+            assert_eq!(with_length(length), malformed);
+        }
+        let too_long = Err(SnapshotError::Damaged("a frame is too long"));
+        assert_eq!(with_length(FRAME_BYTES_MAX + 1), too_long);
+        for end in MAGIC.len()..compressed.len() {
+            assert_eq!(decompress_frame(compressed.slice(..end)), malformed);
+        }
+    }
+}
