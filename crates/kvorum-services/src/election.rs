@@ -87,7 +87,7 @@ impl ElectionService {
         Err(after_grant(leader.lease, failure))
     }
 
-    async fn handle_leader(&self, request: Request<LeaderRequest>) -> Result<LeaderResponse, Status> {
+    async fn handle_leader(&self, request: Request<LeaderRequest>) -> Result<Option<LeaderResponse>, Status> {
         let caller = Caller::of(&self.0, &request)?;
         let name = request.into_inner().name;
         let read = async {
@@ -97,10 +97,9 @@ impl ElectionService {
                 .await
         };
         let holder = read.await.map_err(|obstacle| status_of(SUBJECT, obstacle))?;
-        match holder.record {
-            Some(record) => Ok(proclamation(&self.0, holder.revision, record)),
-            None => Err(Status::unknown("election: no leader")),
-        }
+        Ok(holder
+            .record
+            .map(|record| proclamation(&self.0, holder.revision, record)))
     }
 
     async fn handle_resign(&self, request: Request<ResignRequest>) -> Result<ResignResponse, Status> {
@@ -241,9 +240,13 @@ impl ElectionService {
         &self,
         request: Request<LeaderRequest>,
     ) -> Result<Response<LeaderResponse>, Status> {
-        self.0
+        // etcd reports a free lock as an error. It counts as none, or each `kvorum lock` would raise etcd's alert on failed calls.
+        let found = self
+            .0
             .counted(rpc!("Election/Leader"), self.handle_leader(request))
-            .await
+            .await?;
+        let leader = found.into_inner().map(Response::new);
+        leader.ok_or_else(|| Status::unknown("election: no leader"))
     }
 
     pub(crate) async fn observe(

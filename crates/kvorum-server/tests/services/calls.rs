@@ -3,6 +3,8 @@
 use std::time::{Duration, Instant};
 
 use kvorum_proto::etcdserverpb::{self as pb, kv_client::KvClient, lease_client::LeaseClient};
+use kvorum_proto::v3electionpb::LeaderRequest;
+use kvorum_proto::v3electionpb::election_client::ElectionClient;
 
 use crate::etcd_kv::put;
 use crate::etcd_watch::Watching;
@@ -93,4 +95,13 @@ async fn a_call_that_its_client_gives_up_is_handled_as_canceled() {
     wait_for(&server, "Put", "Canceled", [1, 1, 1]).await;
     let method = &["grpc_method=\"Put\""];
     assert_eq!(sum(&server, "grpc_server_msg_sent_total", method).await, 0);
+}
+
+#[tokio::test]
+async fn asking_for_the_holder_of_a_free_lock_counts_as_no_failure() {
+    let server = Server::start();
+    let mut elections = ElectionClient::new(server.channel().await);
+    let free = LeaderRequest { name: "free".into() };
+    elections.leader(free).await.unwrap_err();
+    wait_for(&server, "Leader", "OK", [1, 1, 1]).await;
 }
