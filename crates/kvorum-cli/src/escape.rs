@@ -5,7 +5,6 @@
 
 use std::borrow::Cow;
 use std::ffi::OsString;
-use std::fmt::Write as _;
 use std::os::unix::ffi::OsStringExt;
 
 use clap::Args;
@@ -48,25 +47,72 @@ fn is_invisible(c: char) -> bool {
     }
 }
 
-/// Escapes the bytes that are not UTF-8, and the characters that `is_escaped` selects. It also gets the text behind them.
+/// `\xNN`.
+#[inline]
+fn byte_escape(byte: u8) -> [u8; 4] {
+    const DIGITS: &[u8; 16] = b"0123456789abcdef";
+    [
+        b'\\',
+        b'x',
+        DIGITS[byte as usize >> 4],
+        DIGITS[byte as usize & 0xf],
+    ]
+}
+
+/// Each byte as `\xNN`.
+pub(crate) fn every_byte(bytes: &[u8]) -> Vec<u8> {
+    let mut escapes = vec![[0; 4]; bytes.len()];
+    // Patterns instead of iterators, for the reason in the documentation of the crate.
+    let mut rest = (bytes, escapes.as_mut_slice());
+    while let ([byte, bytes @ ..], [escape, escapes @ ..]) = rest {
+        *escape = byte_escape(*byte);
+        rest = (bytes, escapes);
+    }
+    escapes.into_flattened()
+}
+
+pub(crate) fn push_byte_escapes(text: &mut String, bytes: &[u8]) {
+    for byte in bytes {
+        text.push_str(str::from_utf8(&byte_escape(*byte)).expect("an escape is ASCII"));
+    }
+}
+
+/// Splits off the start that no syntax escapes: printable ASCII without quotes and backslashes.
+fn split_ordinary(text: &str) -> (&str, &str) {
+    // A pattern instead of an iterator, for the reason in the documentation of the crate.
+    let mut rest = text.as_bytes();
+    while let [byte @ b' '..=b'~', others @ ..] = rest
+        && !matches!(byte, b'"' | b'\'' | b'\\')
+    {
+        rest = others;
+    }
+    text.split_at(text.len() - rest.len())
+}
+
+/// Appends `bytes`, and escapes those that are not UTF-8. `push_special` appends each character that is not
+/// [ordinary](split_ordinary). It also gets the text behind that character.
+pub(crate) fn push_escaped(text: &mut String, bytes: &[u8], push_special: impl Fn(&mut String, char, &str)) {
+    for chunk in bytes.utf8_chunks() {
+        let mut rest = chunk.valid();
+        loop {
+            let (ordinary, special) = split_ordinary(rest);
+            text.push_str(ordinary);
+            let mut chars = special.chars();
+            let Some(c) = chars.next() else { break };
+            rest = chars.as_str();
+            push_special(text, c, rest);
+        }
+        push_byte_escapes(text, chunk.invalid());
+    }
+}
+
+/// Escapes the bytes that are not UTF-8, and the special characters that `is_escaped` selects. It also gets the text behind them.
 fn escape(bytes: &[u8], is_escaped: impl Fn(char, &str) -> bool) -> String {
     let mut text = String::with_capacity(bytes.len());
-    let push_bytes = |text: &mut String, bytes: &[u8]| {
-        for byte in bytes {
-            // Writing to a string cannot fail.
-            let _ = write!(text, "\\x{byte:02x}");
-        }
-    };
-    for chunk in bytes.utf8_chunks() {
-        let mut chars = chunk.valid().chars();
-        while let Some(c) = chars.next() {
-            match is_escaped(c, chars.as_str()) {
-                true => push_bytes(&mut text, c.encode_utf8(&mut [0; 4]).as_bytes()),
-                false => text.push(c),
-            }
-        }
-        push_bytes(&mut text, chunk.invalid());
-    }
+    push_escaped(&mut text, bytes, |text, c, rest| match is_escaped(c, rest) {
+        true => push_byte_escapes(text, c.encode_utf8(&mut [0; 4]).as_bytes()),
+        false => text.push(c),
+    });
     text
 }
 
@@ -74,7 +120,8 @@ fn escape(bytes: &[u8], is_escaped: impl Fn(char, &str) -> bool) -> String {
 pub fn plain(key: &[u8]) -> Option<&str> {
     std::str::from_utf8(key)
         .ok()
-        .filter(|text| !text.starts_with(['\'', ' ']) && !text.ends_with(' ') && !text.contains(is_invisible))
+        .filter(|text| !text.starts_with(['\'', ' ']) && !text.ends_with(' '))
+        .filter(|text| !split_ordinary(text).1.contains(is_invisible))
 }
 
 /// The form that [`unescape`] reads, without quotes around it and without any in it.
@@ -172,6 +219,11 @@ mod tests {
     fn values_keep_their_lines_but_cannot_overwrite_them() {
         assert_eq!(value(b"a:\n\tb\r\nc\rd\x07\xff"), "a:\n\tb\r\nc\\x0dd\\x07\\xff");
         assert_eq!(line("a\n\u{202e}".as_bytes()), r"a\x0a\xe2\x80\xae");
+    }
+
+    #[test]
+    fn any_byte_can_be_escaped() {
+        assert_eq!(every_byte(b"k1\0\xfe"), br"\x6b\x31\x00\xfe");
     }
 
     #[test]

@@ -65,11 +65,16 @@ impl Output {
     /// Writes a JSON value without a line end.
     pub fn json_part(&mut self, value: &impl Serialize) -> io::Result<()> {
         match self.is_terminal {
-            true => {
-                let text = escape::json(&serde_json::to_string(value)?);
-                self.buffer.write_all(text.as_bytes())
-            }
+            true => self.json_text(&serde_json::to_string(value)?),
             false => Ok(serde_json::to_writer(&mut self.buffer, value)?),
+        }
+    }
+
+    /// Writes JSON that is text already, without a line end.
+    pub fn json_text(&mut self, text: &str) -> io::Result<()> {
+        match self.is_terminal {
+            true => self.buffer.write_all(escape::json(text).as_bytes()),
+            false => self.buffer.write_all(text.as_bytes()),
         }
     }
 
@@ -122,6 +127,10 @@ impl Output {
 impl Write for Output {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.buffer.write(bytes)
+    }
+
+    fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.buffer.write_all(bytes)
     }
 
     fn flush(&mut self) -> io::Result<()> {

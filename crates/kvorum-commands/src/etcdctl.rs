@@ -5,7 +5,8 @@
 //! etcdctl's text where scripts may search for it.
 //!
 //! `command` defines the command line, `line` parses it, and `global` turns the global flags into clients.
-//! `print`, `fields` and `json` are the output formats. The other modules run the commands, and [`utl`] those of `etcdutl`.
+//! `print` and `fields` are the output formats, together with [`kvorum_cli::etcdctl`]. The other modules run the commands, and [`utl`]
+//! those of `etcdutl`.
 
 mod auth;
 mod cluster;
@@ -14,7 +15,6 @@ mod concurrency;
 mod fields;
 mod global;
 mod go;
-mod json;
 mod keys;
 mod lease;
 mod line;

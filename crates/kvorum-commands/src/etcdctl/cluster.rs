@@ -3,11 +3,11 @@
 use std::time::Instant;
 
 use clap::ArgMatches;
+use kvorum_cli::etcdctl::json::hex_members;
 use kvorum_client::proto::etcd::downgrade_request::DowngradeAction;
 use kvorum_client::proto::etcd::{self, AlarmType, MemberAddRequest, MemberUpdateRequest};
 use kvorum_client::{Client, Code, Error};
 
-use crate::etcdctl::json::hex_members;
 use crate::etcdctl::keys::is_serializable;
 use crate::etcdctl::line::{exactly, given, number_of, text_of};
 use crate::etcdctl::print::{self, Format, Health};

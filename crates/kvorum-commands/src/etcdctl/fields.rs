@@ -1,75 +1,18 @@
 //! The output format `fields`: one line `"Name" : value` for each field.
 
-use std::fmt::Display;
-use std::io::{self, Write};
+use std::io::Write;
 
+use kvorum_cli::etcdctl::Writer;
 use kvorum_client::proto::etcd;
 use kvorum_client::proto::etcd::response_op::Response;
-use kvorum_client::proto::mvcc::KeyValue;
 
-use crate::etcdctl::print::{Format, Printer};
+use crate::etcdctl::print::Format;
 use crate::etcdctl::{Failed, go};
 
 /// A response that may have the format `fields`.
 pub trait Fields {
-    fn fields(&self, _out: &mut Printer) -> Result<(), Failed> {
+    fn fields(&self, _out: &mut Writer) -> Result<(), Failed> {
         Err(Format::Fields.unsupported())
-    }
-}
-
-impl Printer {
-    pub fn field(&mut self, name: &str, value: impl Display) -> io::Result<()> {
-        writeln!(self, "\"{name}\" : {value}")
-    }
-
-    pub fn quoted_field(&mut self, name: &str, value: impl AsRef<[u8]>) -> io::Result<()> {
-        self.field(name, go::quoted(value.as_ref()))
-    }
-
-    /// The ID of a member or a cluster.
-    fn id_field(&mut self, name: &str, id: u64) -> io::Result<()> {
-        match self.hex {
-            true => self.field(name, format_args!("{id:x}")),
-            false => self.field(name, id),
-        }
-    }
-
-    fn lease_field(&mut self, name: &str, id: i64) -> io::Result<()> {
-        match self.hex {
-            true => self.field(name, go::lease(id)),
-            false => self.field(name, id),
-        }
-    }
-
-    fn kv_fields<'a>(&mut self, prefix: &str, kvs: impl IntoIterator<Item = &'a KeyValue>) -> io::Result<()> {
-        let [key, create, modify, version, value, lease] = [
-            "Key",
-            "CreateRevision",
-            "ModRevision",
-            "Version",
-            "Value",
-            "Lease",
-        ]
-        .map(|name| format!("{prefix}{name}"));
-        for kv in kvs {
-            self.quoted_field(&key, &kv.key)?;
-            self.field(&create, kv.create_revision)?;
-            self.field(&modify, kv.mod_revision)?;
-            self.field(&version, kv.version)?;
-            self.quoted_field(&value, &kv.value)?;
-            self.lease_field(&lease, kv.lease)?;
-        }
-        Ok(())
-    }
-
-    pub fn header_fields(&mut self, header: Option<etcd::ResponseHeader>) -> io::Result<()> {
-        let header = header.unwrap_or_default();
-        self.id_field("ClusterID", header.cluster_id)?;
-        self.id_field("MemberID", header.member_id)?;
-        if header.revision > 0 {
-            self.field("Revision", header.revision)?;
-        }
-        self.field("RaftTerm", header.raft_term)
     }
 }
 
@@ -77,7 +20,7 @@ impl Printer {
 macro_rules! responses {
     ($($($response:ident)|+ => |$it:ident, $out:ident| $body:block)*) => {$($(
         impl Fields for etcd::$response {
-            fn fields(&self, $out: &mut Printer) -> Result<(), Failed> {
+            fn fields(&self, $out: &mut Writer) -> Result<(), Failed> {
                 let $it = self;
                 $out.header_fields($it.header)?;
                 $body
@@ -94,7 +37,7 @@ responses! {
         out.field("Count", range.count)?;
     }
     PutResponse => |put, out| {
-        out.kv_fields("Prev", &put.prev_kv)?;
+        out.kv_fields("Prev", put.prev_kv.as_slice())?;
     }
     DeleteRangeResponse => |delete, out| {
         out.field("Deleted", delete.deleted)?;
@@ -112,11 +55,7 @@ responses! {
         }
     }
     WatchResponse => |watch, out| {
-        for event in &watch.events {
-            out.field("Type", event.r#type().as_str_name())?;
-            out.kv_fields("Prev", &event.prev_kv)?;
-            out.kv_fields("", &event.kv)?;
-        }
+        out.event_fields(&watch.events)?;
     }
     LeaseGrantResponse | LeaseKeepAliveResponse => |lease, out| {
         out.lease_field("ID", lease.id)?;

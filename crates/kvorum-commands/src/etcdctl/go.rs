@@ -4,7 +4,7 @@ use std::num::{IntErrorKind, ParseIntError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use unicode_properties::{GeneralCategoryGroup, UnicodeGeneralCategory};
+pub use kvorum_cli::etcdctl::go::{lease, quoted};
 
 /// Formats a duration like Go's `Duration.String`: `1m2.5s`, `3.004ms`.
 pub fn duration(duration: Duration) -> String {
@@ -31,37 +31,6 @@ pub fn duration(duration: Duration) -> String {
             }
         }
     }
-}
-
-/// Formats bytes like Go's verb `%q`: as a string in quotes, with escapes.
-pub fn quoted(bytes: &[u8]) -> String {
-    let mut text = String::from("\"");
-    for chunk in bytes.utf8_chunks() {
-        for c in chunk.valid().chars() {
-            match c {
-                '"' | '\\' => text.extend(['\\', c]),
-                '\x07' => text.push_str("\\a"),
-                '\x08' => text.push_str("\\b"),
-                '\x0c' => text.push_str("\\f"),
-                '\n' => text.push_str("\\n"),
-                '\r' => text.push_str("\\r"),
-                '\t' => text.push_str("\\t"),
-                '\x0b' => text.push_str("\\v"),
-                c if c.is_ascii_control() => text.push_str(&format!("\\x{:02x}", u32::from(c))),
-                c if is_printable(c) => text.push(c),
-                '\0'..='\u{ffff}' => text.push_str(&format!("\\u{:04x}", u32::from(c))),
-                c => text.push_str(&format!("\\U{:08x}", u32::from(c))),
-            }
-        }
-        text.extend(chunk.invalid().iter().map(|byte| format!("\\x{byte:02x}")));
-    }
-    text + "\""
-}
-
-/// Go's `unicode.IsPrint`: letters, marks, numbers, punctuation, symbols and the space of ASCII.
-fn is_printable(c: char) -> bool {
-    use GeneralCategoryGroup::{Other, Separator};
-    c.is_ascii_graphic() || c == ' ' || !matches!(c.general_category_group(), Separator | Other)
 }
 
 /// Splits off a string in double quotes, with Go's escapes, or a raw string in backquotes.
@@ -145,19 +114,6 @@ fn not_a_number(function: &str, text: &str, error: &ParseIntError) -> String {
     format!("strconv.{function}: parsing {}: {why}", quoted(text.as_bytes()))
 }
 
-/// Formats the ID of a lease like Go's `%016x`, which prints a negative number with a sign.
-pub fn lease(id: i64) -> String {
-    match id {
-        0.. => format!("{id:016x}"),
-        _ => format!("-{:015x}", id.unsigned_abs()),
-    }
-}
-
-/// Formats bytes like `etcdctl --hex`: `\x6b\x31`.
-pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("\\x{byte:02x}")).collect()
-}
-
 /// Formats a size in decimal units, with one decimal place if the number is below 10: `25 kB`, `2.1 MB`.
 pub fn size(bytes: i64) -> String {
     const UNITS: [&str; 7] = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];
@@ -235,20 +191,6 @@ mod tests {
         ] {
             assert_eq!(size(bytes), expected);
         }
-    }
-
-    #[test]
-    fn strings_are_quoted_as_by_go() {
-        assert_eq!(quoted(b"a\"\n\x00\xff\xc3\xa9"), "\"a\\\"\\n\\x00\\xff\u{e9}\"");
-        assert_eq!(hex(b"k1"), "\\x6b\\x31");
-    }
-
-    #[test]
-    fn invisible_characters_are_escaped_and_accents_are_not() {
-        assert_eq!(
-            quoted("\u{a0}\u{200b}e\u{301}\u{e0001}".as_bytes()),
-            "\"\\u00a0\\u200be\u{301}\\U000e0001\""
-        );
     }
 
     #[test]

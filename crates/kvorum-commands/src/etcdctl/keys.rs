@@ -142,14 +142,14 @@ pub async fn get(global: &Global, matches: &ArgMatches) -> Result<(), Failed> {
     if matches.get_flag("count-only") && global.format != Format::Fields {
         return Err(Failed::arguments("--count-only is only for `--write-out=fields`"));
     }
-    let mut out = global.printer();
-    out.value_only = matches.get_flag("print-value-only");
-    if out.value_only && out.format != Format::Simple {
+    let mut printer = global.printer();
+    printer.out.value_only = matches.get_flag("print-value-only");
+    if printer.out.value_only && printer.format != Format::Simple {
         return Err(Failed::arguments(
             "print-value-only is only for `--write-out=simple`",
         ));
     }
-    out.get(&answer)
+    printer.get(&answer)
 }
 
 /// The request of `put`. Without the argument VALUE, the value is all of `input`.

@@ -2,14 +2,14 @@
 
 use std::io::{self, Write};
 
+use kvorum_cli::etcdctl::Writer;
+use kvorum_cli::etcdctl::json::{self, Json, Text, object, or_null};
 use kvorum_cli::print::Output;
 use kvorum_client::proto::etcd;
 use kvorum_client::proto::etcd::response_op::Response;
-use kvorum_client::proto::mvcc::KeyValue;
 use prost::Message;
 
 use crate::etcdctl::fields::Fields;
-use crate::etcdctl::json::{self, Json, Text, object, or_null};
 use crate::etcdctl::{Failed, go};
 
 /// An output format: the value of `--write-out`.
@@ -58,10 +58,7 @@ pub struct Health {
 /// Prints responses to standard output. Each method that prints a whole response also flushes it.
 pub struct Printer {
     pub format: Format,
-    pub hex: bool,
-    /// Print values without their keys.
-    pub value_only: bool,
-    out: Output,
+    pub out: Writer,
 }
 
 impl Write for Printer {
@@ -70,7 +67,7 @@ impl Write for Printer {
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        Write::flush(&mut self.out)
+        self.out.flush()
     }
 }
 
@@ -85,9 +82,7 @@ impl Printer {
     pub fn new(format: Format, hex: bool) -> Self {
         Printer {
             format,
-            hex,
-            value_only: false,
-            out: Output::start(),
+            out: Writer::new(hex),
         }
     }
 
@@ -99,7 +94,7 @@ impl Printer {
     ) -> Result<(), Failed> {
         match self.format {
             Format::Simple => simple(self)?,
-            Format::Fields => response.fields(self)?,
+            Format::Fields => response.fields(&mut self.out)?,
             Format::Json => self.json(response)?,
             Format::Protobuf => self.write_all(&response.encode_to_vec())?,
             Format::Table => return Err(self.format.unsupported()),
@@ -118,22 +113,8 @@ impl Printer {
         writeln!(self, "{text}")
     }
 
-    /// Prints each key on one line and its value on the next, or only the values.
-    fn pairs<'a>(&mut self, kvs: impl IntoIterator<Item = &'a KeyValue>) -> io::Result<()> {
-        for kv in kvs {
-            for bytes in [&kv.key, &kv.value].into_iter().skip(self.value_only.into()) {
-                match self.hex {
-                    true => self.write_all(go::hex(bytes).as_bytes())?,
-                    false => self.write_all(bytes)?,
-                }
-                writeln!(self)?;
-            }
-        }
-        Ok(())
-    }
-
     pub fn get(&mut self, answer: &etcd::RangeResponse) -> Result<(), Failed> {
-        self.response(answer, |out| out.pairs(&answer.kvs))
+        self.response(answer, |printer| printer.out.pairs(&answer.kvs))
     }
 
     pub fn put(&mut self, answer: &etcd::PutResponse) -> Result<(), Failed> {
@@ -146,23 +127,27 @@ impl Printer {
 
     fn simple_put(&mut self, answer: &etcd::PutResponse) -> io::Result<()> {
         writeln!(self, "OK")?;
-        self.pairs(&answer.prev_kv)
+        self.out.pairs(answer.prev_kv.as_slice())
     }
 
     fn simple_del(&mut self, answer: &etcd::DeleteRangeResponse) -> io::Result<()> {
         writeln!(self, "{}", answer.deleted)?;
-        self.pairs(&answer.prev_kvs)
+        self.out.pairs(&answer.prev_kvs)
     }
 
     pub fn txn(&mut self, answer: &etcd::TxnResponse) -> Result<(), Failed> {
-        self.response(answer, |out| {
-            writeln!(out, "{}", if answer.succeeded { "SUCCESS" } else { "FAILURE" })?;
+        self.response(answer, |printer| {
+            writeln!(
+                printer,
+                "{}",
+                if answer.succeeded { "SUCCESS" } else { "FAILURE" }
+            )?;
             for operation in &answer.responses {
-                writeln!(out)?;
+                writeln!(printer)?;
                 match &operation.response {
-                    Some(Response::ResponseRange(range)) => out.pairs(&range.kvs)?,
-                    Some(Response::ResponsePut(put)) => out.simple_put(put)?,
-                    Some(Response::ResponseDeleteRange(delete)) => out.simple_del(delete)?,
+                    Some(Response::ResponseRange(range)) => printer.out.pairs(&range.kvs)?,
+                    Some(Response::ResponsePut(put)) => printer.simple_put(put)?,
+                    Some(Response::ResponseDeleteRange(delete)) => printer.simple_del(delete)?,
                     // The command cannot request a nested transaction.
                     Some(Response::ResponseTxn(_)) | None => {}
                 }
@@ -172,12 +157,7 @@ impl Printer {
     }
 
     pub fn watch(&mut self, answer: &etcd::WatchResponse) -> Result<(), Failed> {
-        self.response(answer, |out| {
-            answer.events.iter().try_for_each(|event| {
-                writeln!(out, "{}", event.r#type().as_str_name())?;
-                out.pairs(event.prev_kv.iter().chain(&event.kv))
-            })
-        })
+        self.response(answer, |printer| printer.out.events(&answer.events))
     }
 
     pub fn members(&mut self, answer: &etcd::MemberListResponse) -> Result<(), Failed> {
@@ -202,7 +182,7 @@ impl Printer {
         };
         match self.format {
             Format::Table => self.table(&HEAD, &rows())?,
-            Format::Json if self.hex => {
+            Format::Json if self.out.hex => {
                 self.json(&json::hex_members(answer.header, None, &answer.members))?
             }
             _ => self.response(answer, |out| out.rows(&rows()))?,
@@ -218,7 +198,7 @@ impl Printer {
         line: &str,
     ) -> Result<(), Failed> {
         match self.format {
-            Format::Json if self.hex => lines(&hex.0),
+            Format::Json if self.out.hex => lines(&hex.0),
             _ => self.confirm(answer, line),
         }
     }
@@ -252,10 +232,10 @@ impl Printer {
             }
             Format::Fields => {
                 for health in all {
-                    self.quoted_field("Endpoint", &health.endpoint)?;
-                    self.field("Health", health.error.is_none())?;
-                    self.field("Took", &health.took)?;
-                    self.field("Error", health.error.as_deref().unwrap_or(""))?;
+                    self.out.quoted_field("Endpoint", &health.endpoint)?;
+                    self.out.field("Health", health.error.is_none())?;
+                    self.out.field("Took", &health.took)?;
+                    self.out.field("Error", health.error.as_deref().unwrap_or(""))?;
                     writeln!(self)?;
                 }
             }
@@ -310,20 +290,22 @@ impl Printer {
             Format::Fields => {
                 for (endpoint, status) in all {
                     let downgrade = status.downgrade_info.clone().unwrap_or_default();
-                    self.header_fields(status.header)?;
-                    self.quoted_field("Version", &status.version)?;
-                    self.quoted_field("StorageVersion", &status.storage_version)?;
-                    self.field("DBSize", status.db_size)?;
-                    self.field("DBSizeInUse", status.db_size_in_use)?;
-                    self.field("DBSizeQuota", status.db_size_quota)?;
-                    self.field("Leader", status.leader)?;
-                    self.field("IsLearner", status.is_learner)?;
-                    self.field("RaftIndex", status.raft_index)?;
-                    self.field("RaftAppliedIndex", status.raft_applied_index)?;
-                    self.field("Errors", format_args!("[{}]", status.errors.join(" ")))?;
-                    self.quoted_field("Endpoint", endpoint)?;
-                    self.quoted_field("DowngradeTargetVersion", &downgrade.target_version)?;
-                    self.field("DowngradeEnabled", downgrade.enabled)?;
+                    self.out.header_fields(status.header)?;
+                    self.out.quoted_field("Version", &status.version)?;
+                    self.out.quoted_field("StorageVersion", &status.storage_version)?;
+                    self.out.field("DBSize", status.db_size)?;
+                    self.out.field("DBSizeInUse", status.db_size_in_use)?;
+                    self.out.field("DBSizeQuota", status.db_size_quota)?;
+                    self.out.field("Leader", status.leader)?;
+                    self.out.field("IsLearner", status.is_learner)?;
+                    self.out.field("RaftIndex", status.raft_index)?;
+                    self.out.field("RaftAppliedIndex", status.raft_applied_index)?;
+                    self.out
+                        .field("Errors", format_args!("[{}]", status.errors.join(" ")))?;
+                    self.out.quoted_field("Endpoint", endpoint)?;
+                    self.out
+                        .quoted_field("DowngradeTargetVersion", &downgrade.target_version)?;
+                    self.out.field("DowngradeEnabled", downgrade.enabled)?;
                     writeln!(self)?;
                 }
             }
@@ -351,10 +333,10 @@ impl Printer {
             Format::Table => self.table(&["endpoint", "hash", "hash_revision"], &rows())?,
             Format::Fields => {
                 for (endpoint, answer) in all {
-                    self.header_fields(answer.header)?;
-                    self.quoted_field("Endpoint", endpoint)?;
-                    self.field("Hash", answer.hash)?;
-                    self.field("HashRevision", answer.hash_revision)?;
+                    self.out.header_fields(answer.header)?;
+                    self.out.quoted_field("Endpoint", endpoint)?;
+                    self.out.field("Hash", answer.hash)?;
+                    self.out.field("HashRevision", answer.hash_revision)?;
                     writeln!(self)?;
                 }
             }
@@ -397,10 +379,10 @@ impl Printer {
                 ("version", &version),
             ]))?,
             Format::Fields => {
-                self.field("Hash", hash)?;
-                self.field("Revision", summary.revision)?;
-                self.field("Keys", keys)?;
-                self.field("Size", bytes)?;
+                self.out.field("Hash", hash)?;
+                self.out.field("Revision", summary.revision)?;
+                self.out.field("Keys", keys)?;
+                self.out.field("Size", bytes)?;
                 if with_version {
                     writeln!(self, "\"Version\" : {version}")?;
                 }

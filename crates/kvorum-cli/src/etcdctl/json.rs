@@ -54,7 +54,9 @@ fn write_sparse(out: &mut String, fields: &Fields<'_>) {
 fn write_object<'a, 'b: 'a>(out: &mut String, fields: impl Iterator<Item = &'a (&'b str, &'b dyn Json)>) {
     out.push('{');
     for (at, (name, value)) in fields.enumerate() {
-        out.extend([if at == 0 { "\"" } else { ",\"" }, name, "\":"]);
+        out.push_str(if at == 0 { "\"" } else { ",\"" });
+        out.push_str(name);
+        out.push_str("\":");
         value.write(out);
     }
     out.push('}');
