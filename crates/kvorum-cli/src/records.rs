@@ -6,11 +6,13 @@
 // Only the `kvorum` program uses this crate, so docs are optional. Doc comments on clap arguments become help texts.
 #![allow(missing_docs)]
 
+pub mod event;
 pub mod export;
 pub mod folder;
 pub mod import;
 pub mod leased;
 pub mod record;
 pub mod rehearsal;
+pub mod tree;
 
 type Running<T = ()> = std::pin::Pin<Box<dyn Future<Output = Result<T, crate::failure::Failure>>>>;

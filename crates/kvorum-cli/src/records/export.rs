@@ -122,14 +122,9 @@ async fn export(args: ExportArgs) -> Result<(), Failure> {
 }
 
 fn write_line(out: &mut impl Write, record: &KeyValue, is_terminal: bool) -> Result<(), Failure> {
-    let line = ExportLine::new(&record.key, &record.value);
-    if is_terminal {
-        let text = serde_json::to_string(&line).map_err(std::io::Error::from)?;
-        out.write_all(escape::json(&text).as_bytes())?;
-    } else {
-        serde_json::to_writer(&mut *out, &line).map_err(std::io::Error::from)?;
-    }
-    Ok(out.write_all(b"\n")?)
+    let line = ExportLine::new(&record.key, &record.value).to_json();
+    let line = if is_terminal { escape::json(&line) } else { line };
+    Ok(writeln!(out, "{line}")?)
 }
 
 async fn write_file(selection: &Selection, path: &Path) -> Result<Exported, Failure> {

@@ -40,6 +40,11 @@ impl<'a> ExportLine<'a> {
             value_b64: base64(value),
         }
     }
+
+    /// The line as JSON. serde_json itself has the code that prints a `Value`, so that code is fully optimized.
+    pub(crate) fn to_json(&self) -> String {
+        serde_json::json!(self).to_string()
+    }
 }
 
 #[derive(Deserialize)]
@@ -152,6 +157,12 @@ fn field(name: &str, text: Option<Cow<'_, str>>, base64: Option<Cow<'_, str>>) -
 pub struct Record<'a> {
     #[serde(flatten)]
     line: ExportLine<'a>,
+    #[serde(flatten)]
+    numbers: Numbers,
+}
+
+#[derive(Serialize)]
+struct Numbers {
     create_revision: i64,
     mod_revision: i64,
     version: i64,
@@ -167,10 +178,12 @@ impl<'a> From<&'a mvcc::KeyValue> for Record<'a> {
     fn from(kv: &'a mvcc::KeyValue) -> Self {
         Record {
             line: ExportLine::new(&kv.key, &kv.value),
-            create_revision: kv.create_revision,
-            mod_revision: kv.mod_revision,
-            version: kv.version,
-            lease: kv.lease,
+            numbers: Numbers {
+                create_revision: kv.create_revision,
+                mod_revision: kv.mod_revision,
+                version: kv.version,
+                lease: kv.lease,
+            },
         }
     }
 }
@@ -185,7 +198,14 @@ impl<'a> Record<'a> {
 
     /// Prints the record as a JSON object, without a line end.
     pub fn print(&self, out: &mut crate::print::Output) -> std::io::Result<()> {
-        out.json_part(self)
+        out.json_text(&self.to_json()?)
+    }
+
+    /// The same text as that of `serde_json::to_string`, at the speed of [`ExportLine::to_json`].
+    fn to_json(&self) -> serde_json::Result<String> {
+        let (line, numbers) = (self.line.to_json(), serde_json::to_string(&self.numbers)?);
+        // Without the braces between the two objects.
+        Ok([&line[..line.len() - 1], ",", &numbers[1..]].concat())
     }
 }
 
@@ -265,6 +285,7 @@ mod tests {
         let check = |key: &[u8], value: &[u8], expected: &str| {
             let line = serde_json::to_string(&ExportLine::new(key, value)).unwrap();
             assert_eq!(line, expected);
+            assert_eq!(ExportLine::new(key, value).to_json(), expected);
             let (k, v) = parse_line(line.as_bytes()).unwrap();
             assert_eq!((k.as_ref(), v.as_ref()), (key, value));
         };
@@ -277,6 +298,21 @@ mod tests {
         check(b"k", b"", r#"{"key":"k","value":""}"#);
         check(b"\xff\x00", b"v", r#"{"key_b64":"/wA=","value":"v"}"#);
         check(b"k", b"\xff", r#"{"key":"k","value_b64":"/w=="}"#);
+    }
+
+    #[test]
+    fn printed_record_is_its_serialized_form() {
+        for (key, value, lease) in [(&b"k"[..], &b"\xff"[..], 0), (&b"\xff"[..], &b"}\""[..], 7)] {
+            let kv = mvcc::KeyValue {
+                key: key.into(),
+                value: value.into(),
+                lease,
+                ..Default::default()
+            };
+            for record in [Record::from(&kv), Record::without_value(&kv)] {
+                assert_eq!(record.to_json().unwrap(), serde_json::to_string(&record).unwrap());
+            }
+        }
     }
 
     #[test]

@@ -8,10 +8,9 @@ use kvorum_cli::escape::KeySyntax;
 use kvorum_cli::failure::Failure;
 use kvorum_cli::help::example;
 use kvorum_cli::moment::{self, Moment, Resolver};
-use kvorum_cli::records::record::{ExportLine, Record};
+use kvorum_cli::records::event::{print_json, record_of};
 use kvorum_client::proto::mvcc;
 use kvorum_client::{WatchItem, WatchOptions};
-use serde::Serialize;
 
 use crate::inspect::objects::{self, Stored};
 use crate::range::{RangeArgs, note_folder};
@@ -39,32 +38,6 @@ pub struct WatchArgs {
     count: Option<u64>,
     #[command(flatten)]
     pub client: ClientArgs,
-}
-
-#[derive(Serialize)]
-#[serde(tag = "type", rename_all = "lowercase")]
-enum Line<'a> {
-    Put {
-        #[serde(flatten)]
-        record: Record<'a>,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        prev_kv: Option<Record<'a>>,
-    },
-    Delete {
-        #[serde(flatten)]
-        key: KeyOnly<'a>,
-        mod_revision: i64,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        prev_kv: Option<Record<'a>>,
-    },
-}
-
-#[derive(Serialize)]
-struct KeyOnly<'a> {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    key: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    key_b64: Option<String>,
 }
 
 /// Prints changes.
@@ -116,37 +89,9 @@ pub(crate) async fn execute(args: WatchArgs) -> Result<(), Failure> {
     }
 }
 
-fn record_of(event: &mvcc::Event) -> Result<(&mvcc::KeyValue, bool), Failure> {
-    let kv = event
-        .kv
-        .as_ref()
-        .ok_or_else(|| Failure::error("unexpected answer: an event without a record"))?;
-    Ok((kv, event.r#type() == mvcc::event::EventType::Delete))
-}
-
-/// An event as JSON.
-pub(super) fn to_json(event: &mvcc::Event) -> Result<impl Serialize, Failure> {
-    let (kv, deleted) = record_of(event)?;
-    let prev_kv = event.prev_kv.as_ref().map(Record::from);
-    Ok(match deleted {
-        false => Line::Put {
-            record: Record::from(kv),
-            prev_kv,
-        },
-        true => {
-            let ExportLine { key, key_b64, .. } = ExportLine::new(&kv.key, b"");
-            Line::Delete {
-                key: KeyOnly { key, key_b64 },
-                mod_revision: kv.mod_revision,
-                prev_kv,
-            }
-        }
-    })
-}
-
 fn print(out: &mut Output, event: &mvcc::Event, json: bool) -> Result<(), Failure> {
     if json {
-        return out.json(&to_json(event)?);
+        return print_json(out, event);
     }
     let (kv, deleted) = record_of(event)?;
     if deleted {

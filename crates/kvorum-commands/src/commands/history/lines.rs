@@ -6,13 +6,13 @@ use std::io::Write;
 
 use kvorum_cli::failure::Failure;
 use kvorum_cli::moment::format_time;
+use kvorum_cli::records::event::to_json;
 use kvorum_client::proto::mvcc::Event;
 use kvorum_client::proto::mvcc::event::EventType;
 use kvorum_client::proto::v1::Version;
 use serde_json::{Map, Value};
 
 use crate::Output;
-use crate::commands::watch::to_json;
 use crate::inspect::authors;
 use crate::inspect::objects::{self, Stored};
 use crate::kubernetes::Object;
