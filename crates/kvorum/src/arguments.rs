@@ -19,17 +19,13 @@ const STARTERS: [&str; 2] = ["RAFT_ID", "SERVICE_RAFT_NODE_ID"];
 /// one, if it has only options of `serve`, or if there are no arguments and a variable of [`STARTERS`] is set (`is_set`).
 /// Long flags of `serve` may have a single dash, as in Go.
 pub fn arguments(mut args: Vec<OsString>, program: &Command, is_set: impl Fn(&str) -> bool) -> Vec<OsString> {
-    let name = args
-        .first()
-        .and_then(|program| Path::new(program).file_name()?.to_str());
-    if let Some(name) = [etcd::NAME, etcdctl::NAME, etcdutl::NAME]
-        .into_iter()
-        .find(|own| name == Some(*own))
-    {
+    if let Some(name) = command_of_program(&args) {
         args.insert(1, name.into());
         return args;
     }
-    let replaced = REPLACED.into_iter().find(|replaced| name == Some(*replaced));
+    let replaced = REPLACED
+        .into_iter()
+        .find(|replaced| program_name(&args) == Some(*replaced));
     let asks_itself = |arg: &OsString| OWN.iter().any(|own| arg == own);
     if !args.get(1).is_some_and(asks_itself) {
         commands_first(&mut args, program);
@@ -61,6 +57,34 @@ pub fn arguments(mut args: Vec<OsString>, program: &Command, is_set: impl Fn(&st
         args.insert(2, format!("--started-as={replaced}").into());
     }
     args
+}
+
+fn program_name(args: &[OsString]) -> Option<&str> {
+    Path::new(args.first()?).file_name()?.to_str()
+}
+
+/// The command that the program's name stands for.
+fn command_of_program(args: &[OsString]) -> Option<&'static str> {
+    [etcd::NAME, etcdctl::NAME, etcdutl::NAME]
+        .into_iter()
+        .find(|own| program_name(args) == Some(*own))
+}
+
+/// The word that names the command, unless an option stands before it.
+pub fn first_word(args: &[OsString]) -> Option<&str> {
+    command_of_program(args).or_else(|| args.get(1)?.to_str())
+}
+
+/// Whether the command and all its subcommands stand before the options. If so, [`arguments`] looks at no other command.
+pub fn are_commands_first(args: &[OsString], program: &Command) -> bool {
+    let mut command = program;
+    for word in args.iter().skip(1) {
+        let Some(inner) = command.find_subcommand(word) else {
+            break;
+        };
+        command = inner;
+    }
+    !command.has_subcommands() || command_of_program(args).is_some()
 }
 
 fn is_option(arg: &OsString) -> bool {

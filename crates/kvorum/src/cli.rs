@@ -9,26 +9,14 @@ use std::process::ExitCode;
 use std::sync::LazyLock;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use clap::{CommandFactory, FromArgMatches, Parser};
+use clap::{FromArgMatches, Subcommand};
 use kvorum_cli::failure::{self, Code, Failure};
 use kvorum_commands::commands::context;
 use kvorum_commands::local;
 use kvorum_mvcc::FEATURE_LEVEL;
 
 use crate::arguments;
-use crate::command::{Command, GROUPS};
-
-#[derive(Parser)]
-#[command(
-    name = "kvorum",
-    version = version(),
-    about = "A replicated key-value store with etcd's v3 API",
-    max_term_width = 110
-)]
-struct Cli {
-    #[command(subcommand)]
-    command: Command,
-}
+use crate::command::{self, Command, GROUPS};
 
 /// Shows usage and example before the options.
 const HELP_TEMPLATE: &str = "\
@@ -44,28 +32,50 @@ pub fn version() -> &'static str {
     &TEXT
 }
 
+/// The program without its commands.
+fn program() -> clap::Command {
+    clap::Command::new("kvorum")
+        .version(version())
+        .about("A replicated key-value store with etcd's v3 API")
+        .max_term_width(110)
+        .subcommand_required(true)
+        .arg_required_else_help(true)
+}
+
 /// The commands with their options and examples. Unlike [`definition`], it names each variable, even an empty one.
 fn commands() -> clap::Command {
-    local::with_option(context::with_option(Cli::command()))
+    with_shared_options(Command::augment_subcommands(program()))
+}
+
+fn with_shared_options(program: clap::Command) -> clap::Command {
+    local::with_option(context::with_option(program))
 }
 
 /// The definition of the command line, with its help.
 pub fn definition() -> clap::Command {
     let command = commands();
     let overview = overview(&command);
-    fn finished(command: clap::Command) -> clap::Command {
-        // An empty variable counts as unset, as for settings.
-        let is_empty = |arg: &clap::Arg| {
-            arg.get_env()
-                .is_some_and(|name| std::env::var_os(name).is_some_and(|value| value.is_empty()))
-        };
-        let command = command.mut_args(|arg| match is_empty(&arg) {
-            true => arg.env(None),
-            false => arg,
-        });
-        command.help_template(HELP_TEMPLATE).mut_subcommands(finished)
-    }
     command.mut_subcommands(finished).override_help(overview)
+}
+
+/// The part of [`definition`] that a command line needs, if it begins with its command. The whole would delay each start.
+fn partial_definition(args: &[OsString]) -> Option<clap::Command> {
+    let command = command::definition_of(arguments::first_word(args)?)?;
+    let program = with_shared_options(program().subcommand(command)).mut_subcommands(finished);
+    arguments::are_commands_first(args, &program).then_some(program)
+}
+
+fn finished(command: clap::Command) -> clap::Command {
+    // An empty variable counts as unset, as for settings.
+    let is_empty = |arg: &clap::Arg| {
+        arg.get_env()
+            .is_some_and(|name| std::env::var_os(name).is_some_and(|value| value.is_empty()))
+    };
+    let command = command.mut_args(|arg| match is_empty(&arg) {
+        true => arg.env(None),
+        false => arg,
+    });
+    command.help_template(HELP_TEMPLATE).mut_subcommands(finished)
 }
 
 /// The help of the program itself.
@@ -92,7 +102,7 @@ fn overview(command: &clap::Command) -> String {
 /// # Errors
 /// The exit code: success after help or version, else that of a usage error, which is already printed.
 pub fn parse(args: Vec<OsString>) -> Result<Command, ExitCode> {
-    let mut definition = definition();
+    let mut definition = partial_definition(&args).unwrap_or_else(definition);
     let mut args = arguments::arguments(args, &definition, kvorum_commands::settings::start::is_set);
     let mut parsed = definition.try_get_matches_from_mut(&args);
     if parsed.is_err()
@@ -107,8 +117,8 @@ pub fn parse(args: Vec<OsString>) -> Result<Command, ExitCode> {
             parsed = definition.try_get_matches_from_mut(completed);
         }
     }
-    let error = match parsed.and_then(|matches| Cli::from_arg_matches(&matches)) {
-        Ok(cli) => return Ok(cli.command),
+    let error = match parsed.and_then(|matches| Command::from_arg_matches(&matches)) {
+        Ok(command) => return Ok(command),
         Err(error) => explained(error, &args),
     };
     match error.kind() {
@@ -146,7 +156,7 @@ fn suggest_deletion(mut error: clap::Error, args: &[OsString]) -> clap::Error {
     if !typed.is_some_and(|typed| SYNONYMS.contains(&typed.as_str())) {
         return error;
     }
-    let program = Cli::command();
+    let program = commands();
     let group = args
         .get(1)
         .and_then(|name| program.find_subcommand(name))
@@ -163,7 +173,7 @@ fn suggest_deletion(mut error: clap::Error, args: &[OsString]) -> clap::Error {
 /// The command in a command line, such as `kvorum member add`, for a hint to its help.
 fn named_command(args: &[OsString]) -> String {
     let mut words = vec!["kvorum"];
-    let mut command = &Cli::command();
+    let mut command = &commands();
     for word in args.iter().skip(1).filter_map(|arg| arg.to_str()) {
         let Some(found) = command.find_subcommand(word) else {
             break;
@@ -219,6 +229,47 @@ mod tests {
         assert_eq!(grouped, all);
     }
 
+    fn partial(line: &str) -> Option<clap::Command> {
+        partial_definition(&Vec::from_iter(line.split(' ').map(OsString::from)))
+    }
+
+    #[test]
+    fn command_is_the_same_when_it_is_defined_alone() {
+        let whole = definition();
+        for command in GROUPS.iter().flat_map(|group| group.commands(&whole)) {
+            let path = std::iter::successors(Some(command), |outer| outer.get_subcommands().next());
+            let names: Vec<&str> = path.map(clap::Command::get_name).collect();
+            let program = partial(&format!("kvorum {}", names.join(" "))).unwrap();
+            // Only the place in the program's own help differs.
+            let text = |command: &clap::Command| format!("{:?}", command.clone().display_order(0));
+            assert_eq!(
+                Vec::from_iter(program.get_subcommands().map(text)),
+                [text(command)]
+            );
+        }
+    }
+
+    #[test]
+    fn only_a_line_that_begins_with_its_commands_has_a_partial_definition() {
+        for line in [
+            "kvorum get k -o json",
+            "kvorum member list",
+            "/bin/etcdctl -w json get k",
+        ] {
+            assert!(partial(line).is_some(), "{line}");
+        }
+        for line in [
+            "kvorum",
+            "kvorum GET k",
+            "kvorum list",
+            "kvorum help get",
+            "kvorum -o json get k",
+            "kvorum member --user list token list",
+        ] {
+            assert!(partial(line).is_none(), "{line}");
+        }
+    }
+
     #[test]
     fn short_help_of_serve_fits_on_two_screens() {
         let command = definition().mut_subcommand("serve", |serve| serve.term_width(100));
@@ -254,7 +305,7 @@ mod tests {
     #[track_caller]
     fn check(args: &[&str], expected: &str) {
         let words: Vec<OsString> = args.iter().map(OsString::from).collect();
-        let error = Cli::try_parse_from(args).err();
+        let error = commands().try_get_matches_from(args).err();
         let error = error.map(|e| one_line(&explained(e, &words).render().to_string(), &words));
         let error = error.unwrap_or_else(|| panic!("{args:?} was taken"));
         assert!(error.contains(expected), "{error}");

@@ -1,10 +1,12 @@
 //! The table of all commands. A command's own file has its arguments, help and example: see [`kvorum_commands::commands`].
 
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 use kvorum_cli::failure::Failure;
 use kvorum_commands::commands::*;
 
 use crate::{cli, config, demo, etcd, serve};
+
+type Define = fn(clap::Command) -> clap::Command;
 
 /// Defines [`Command`], its `run` and [`GROUPS`] from one row for each command, so that none of them can lack one.
 macro_rules! commands {
@@ -28,6 +30,9 @@ macro_rules! commands {
                 }
             }
         }
+
+        /// For each variant, the function that gives an empty command its arguments and help.
+        const DEFINITIONS: &[(&str, Define)] = &[$($((stringify!($variant), <$args as Args>::augment_args),)+)+];
 
         /// The commands grouped by purpose, in the order of the help.
         pub const GROUPS: &[Group] = &[$(Group {
@@ -110,6 +115,18 @@ commands! {
     }
 }
 
+/// The definition of one command, without the cost of all others. It knows no aliases.
+pub fn definition_of(name: &str) -> Option<clap::Command> {
+    let (_, define) = DEFINITIONS.iter().find(|(variant, _)| is_named(variant, name))?;
+    // clap keeps names for the life of the process.
+    Command::has_subcommand(name).then(|| define(clap::Command::new(&*name.to_owned().leak())))
+}
+
+fn is_named(variant: &str, name: &str) -> bool {
+    // clap would call a variant `MoveLeader` `move-leader`.
+    variant.eq_ignore_ascii_case(&name.replace('-', ""))
+}
+
 /// The commands below one heading of the help.
 pub struct Group {
     pub heading: &'static str,
@@ -120,11 +137,9 @@ impl Group {
     /// The definitions of these commands in `program`.
     pub fn commands<'a>(&self, program: &'a clap::Command) -> Vec<&'a clap::Command> {
         let is_in_group = |command: &&clap::Command| {
-            // clap would call a variant `MoveLeader` `move-leader`.
-            let name = command.get_name().replace('-', "");
             self.variants
                 .iter()
-                .any(|variant| variant.eq_ignore_ascii_case(&name))
+                .any(|variant| is_named(variant, command.get_name()))
         };
         program.get_subcommands().filter(is_in_group).collect()
     }
