@@ -7,13 +7,16 @@
 mod timing;
 
 use std::ffi::{OsStr, OsString};
+use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::process::ExitStatus;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use kvorum_client::{Client, Error, ErrorKind};
 use tokio::signal::unix::{Signal as SignalStream, SignalKind, signal};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 pub use self::timing::{TTL_S_MAX, Timing};
 use crate::args::TIMEOUT;
@@ -106,7 +109,7 @@ impl Lease {
         program: Program,
         stop_timeout: Option<Duration>,
         loss: impl Future<Output = String>,
-        mut interruption: Interruption,
+        interruption: Interruption,
     ) -> Result<ExitStatus, Failure> {
         let limit = LeaseLimit {
             deadline: self.renewed.deadline(),
@@ -114,10 +117,7 @@ impl Lease {
         };
         let mut supervisor = Supervisor::new(stop_timeout, Some(limit))?;
         // The supervisor has missed a signal that arrived together with the lock.
-        if timeout(Duration::from_millis(1), interruption.wait())
-            .await
-            .is_ok()
-        {
+        if interruption.has_arrived.load(Ordering::Relaxed) {
             return Err(Failure::error("interrupted before the command was started"));
         }
 
@@ -165,25 +165,33 @@ impl Lease {
 
 /// Catches SIGINT and SIGTERM. Start listening before granting the lease; otherwise a signal could kill the process and
 /// leave the lease unrevoked.
-pub struct Interruption([SignalStream; 2]);
+pub struct Interruption {
+    streams: [SignalStream; 2],
+    /// Set by the signal handler itself. The streams learn of a signal only when the runtime next waits.
+    has_arrived: Arc<AtomicBool>,
+}
 
 impl Interruption {
     /// From now on, the signals no longer end the process.
     pub fn listen() -> Result<Self, Failure> {
-        let listen = |kind| {
-            signal(kind).map_err(|error| {
-                Failure::error(format!("cannot listen for signals: {}", failure::os(&error)))
-            })
+        let has_arrived = Arc::<AtomicBool>::default();
+        let listen = |kind: SignalKind| -> io::Result<_> {
+            let stream = signal(kind)?;
+            signal_hook::flag::register(kind.as_raw_value(), has_arrived.clone())?;
+            Ok(stream)
         };
-        Ok(Interruption([
-            listen(SignalKind::interrupt())?,
-            listen(SignalKind::terminate())?,
-        ]))
+        let cannot =
+            |error: io::Error| Failure::error(format!("cannot listen for signals: {}", failure::os(&error)));
+        let streams = [
+            listen(SignalKind::interrupt()).map_err(cannot)?,
+            listen(SignalKind::terminate()).map_err(cannot)?,
+        ];
+        Ok(Interruption { streams, has_arrived })
     }
 
     /// Waits for the next signal.
     pub async fn wait(&mut self) {
-        let [interrupt, terminate] = &mut self.0;
+        let [interrupt, terminate] = &mut self.streams;
         tokio::select! {
             _ = interrupt.recv() => {}
             _ = terminate.recv() => {}

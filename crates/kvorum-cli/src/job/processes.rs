@@ -8,9 +8,10 @@
 use std::collections::BTreeSet;
 use std::iter::successors;
 
+use rustix::io::Errno;
 use rustix::process::{
-    Pid, RawPid, Signal, WaitOptions, getpid, kill_process, kill_process_group, test_kill_process_group,
-    waitpgid,
+    Pid, RawPid, Signal, WaitId, WaitIdOptions, WaitOptions, getpid, kill_process, kill_process_group,
+    test_kill_process_group, waitid, waitpgid,
 };
 
 use super::table::{self, Identity, Process};
@@ -35,6 +36,10 @@ pub(super) struct Processes {
 impl Processes {
     /// Call it before the job starts. This process may have other children, as after `sidecar & exec kvorum …`.
     pub(super) fn excluding_present() -> Self {
+        // The system gives this process only its own descendants, unless it is the first process of a container.
+        if !has_children() && !getpid().is_init() {
+            return Processes::default();
+        }
         let table = table::read(None).unwrap_or_default();
         Processes {
             bystanders: table.values().map(Process::identity).collect(),
@@ -202,6 +207,11 @@ impl Processes {
         });
         self.group.map(Process::whole_group).or(first)
     }
+}
+
+fn has_children() -> bool {
+    let without_effect = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+    !matches!(waitid(WaitId::All, without_effect), Err(Errno::CHILD))
 }
 
 /// Children continue before their parents, so that a shell does not take their suspension for Ctrl-Z.

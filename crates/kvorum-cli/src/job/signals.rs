@@ -65,7 +65,8 @@ pub(super) struct Signals(SignalDelivery<UnixStream, WithRawSiginfo>);
 impl Signals {
     pub(super) fn listen() -> io::Result<Self> {
         // With a handler here, the job would not inherit that a signal is ignored, as under `nohup`.
-        let others = OTHERS.into_iter().filter(|signal| !system::is_ignored(*signal));
+        let is_ignored = system::ignored();
+        let others = OTHERS.into_iter().filter(|signal| !is_ignored(*signal));
         let named = ENDING.into_iter().chain(others).map(Signal::as_raw);
         let (read, write) = UnixStream::pair()?;
         let delivery = SignalDelivery::with_pipe(read, write.into_std()?, WithRawSiginfo, named)?;
@@ -107,8 +108,9 @@ mod system {
         (libc::SIGRTMIN()..=libc::SIGRTMAX()).chain([libc::SIGPWR, libc::SIGSTKFLT])
     }
 
-    pub(super) fn is_ignored(signal: Signal) -> bool {
-        Process::read("/proc/self".as_ref()).is_some_and(|own| own.ignores(signal))
+    pub(super) fn ignored() -> impl Fn(Signal) -> bool {
+        let own = Process::read("/proc/self".as_ref()).unwrap_or_default();
+        move |signal| own.ignores(signal)
     }
 
     pub(super) fn is_from_terminal(info: &siginfo_t) -> bool {
@@ -125,10 +127,11 @@ mod system {
     }
 
     /// Detects only `nohup`, under which a child survives SIGHUP.
-    pub(super) fn is_ignored(signal: Signal) -> bool {
+    pub(super) fn ignored() -> impl Fn(Signal) -> bool {
         let mut probe = std::process::Command::new("/bin/sh");
         probe.args(["-c", "kill -HUP $$"]);
-        signal == Signal::HUP && probe.status().is_ok_and(|status| status.success())
+        let survives = probe.status().is_ok_and(|status| status.success());
+        move |signal| signal == Signal::HUP && survives
     }
 
     /// Without the sender's identity, the terminal is the likely source while this process is in its foreground.
