@@ -129,13 +129,25 @@ impl Input {
                 (false, true) => Within::Objects,
                 (false, false) => Within::Lines,
             },
-            input: BufReader::with_capacity(1 << 18, Box::new(Cursor::new(start).chain(input))),
+            ..Input::of_lines(Box::new(Cursor::new(start).chain(input)))
+        })
+    }
+
+    /// Reads JSON lines in plain UTF-8, whatever the input begins with.
+    pub(super) fn of_lines(input: Box<dyn Read>) -> Input {
+        Input {
+            within: Within::Lines,
+            input: BufReader::with_capacity(1 << 18, input),
             is_first: true,
             count: 0,
             buffer: Vec::new(),
             response: Response::default(),
             is_limited: false,
-        })
+        }
+    }
+
+    pub(super) fn has_lines(&self) -> bool {
+        self.within == Within::Lines
     }
 
     /// At the end of the input, whether it says that its range has more keys than it contains.

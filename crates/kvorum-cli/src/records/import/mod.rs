@@ -8,6 +8,7 @@
 
 mod dry_run;
 mod input;
+mod parts;
 mod selection;
 mod stored;
 mod utf16;
@@ -120,9 +121,11 @@ async fn import(args: ImportArgs) -> Result<(), Failure> {
             )));
         }
         if metadata.is_file() && !args.dry_run {
-            Selection::open(Box::new(File::open(path).map_err(cannot)?), &args)
-                .and_then(Selection::read_to_end)
-                .map_err(unchanged)?;
+            let again = Box::new(File::open(path).map_err(cannot)?);
+            let selection = Selection::open(again, &args).map_err(unchanged)?;
+            if !(selection.input.has_lines() && parts::are_well_formed(path, metadata.len())) {
+                selection.read_to_end().map_err(unchanged)?;
+            }
         }
         (Box::new(file), metadata.is_file().then_some(metadata.len()))
     };
@@ -234,7 +237,7 @@ struct Import {
     batch_max: usize,
     window: Window,
     running: JoinSet<Result<Batch, Stopped>>,
-    /// Keys of the batches in flight.
+    /// Keys of the batches in flight, and of the batch that is being filled.
     keys: HashSet<Bytes>,
     /// Number of written records.
     records: u64,
@@ -252,7 +255,6 @@ struct Import {
 impl Import {
     async fn run(&mut self, selection: &mut Selection) -> Result<(), Failure> {
         let mut batch = Batch::default();
-        let mut batched: HashSet<Bytes> = HashSet::new();
         let result = loop {
             let (place, record) = match selection.next() {
                 Ok(Some(record)) => record,
@@ -264,16 +266,17 @@ impl Import {
             if let Some(dry_run) = &mut self.dry_run {
                 dry_run.check(place, &key, &value)?;
             }
-            let full = batch.records.len() >= self.batch_max || batch.bytes >= BATCH_BYTES;
-            if full || batched.contains(&key) {
+            if batch.records.len() >= self.batch_max || batch.bytes >= BATCH_BYTES {
                 self.send(std::mem::take(&mut batch)).await?;
-                batched.clear();
             }
-            if self.keys.contains(&key) {
+            // The earlier record with this key must be written first.
+            while !self.keys.insert(key.clone()) {
+                if batch.records.iter().any(|(_, batched, _)| *batched == key) {
+                    self.send(std::mem::take(&mut batch)).await?;
+                }
                 self.drain().await?;
             }
             batch.bytes += key.len() + value.len();
-            batched.insert(key.clone());
             batch.records.push((place, key, value));
         };
         // Even if a record is malformed, write those before it.
@@ -284,14 +287,12 @@ impl Import {
 
     async fn send(&mut self, mut batch: Batch) -> Result<(), Failure> {
         let Some(client) = self.client.clone().filter(|_| !batch.records.is_empty()) else {
-            self.records += batch.records.len() as u64;
+            self.count_written(&batch);
             return Ok(());
         };
         while self.running.len() >= self.in_flight_max || self.window.is_full() {
             self.finish_one().await?;
         }
-        self.keys
-            .extend(batch.records.iter().map(|(_, key, _)| key.clone()));
 
         let checks_leases = match self.checks_leases {
             Some(known) => known,
@@ -329,14 +330,19 @@ impl Import {
                 return Err(failure);
             }
         };
-        self.records += batch.records.len() as u64;
+        self.count_written(&batch);
         self.window.finished(batch.bytes, batch.latency);
         self.progress.set_message(counted(self.records, "record"));
+        Ok(())
+    }
+
+    /// Counts the records of a batch, and lets later records have their keys.
+    fn count_written(&mut self, batch: &Batch) {
+        self.records += batch.records.len() as u64;
         self.leased_keys += batch.leased.len() as u64;
         for key in batch.records.iter().map(|(_, key, _)| key).chain(&batch.leased) {
             self.keys.remove(key);
         }
-        Ok(())
     }
 
     /// After a failure, waits for the batches in flight. They were sent, so the report must count them.
