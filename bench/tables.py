@@ -44,6 +44,16 @@ def head(*cells: str) -> list[str]:
     return [line(*cells), "|---" * len(cells) + "|"]
 
 
+def compared_times(ours: list[float], theirs: list[float]) -> list[str]:
+    """The median of each side, and how many times as fast kvorum is in the pairs."""
+    ratios = [their / our for our, their in zip(ours, theirs, strict=True)]
+    return [number(statistics.median(ours)), number(statistics.median(theirs)), with_range(ratios)]
+
+
+def with_range(ratios: list[float]) -> str:
+    return f"**{number(statistics.median(ratios))}** ({number(min(ratios))}–{number(max(ratios))})"
+
+
 def tables(suite: Suite, pairs: list[Pair]) -> str:
     """Rates or latencies, their ratio, and the costs of both sides."""
     sides = ("kvorum", suite.against)
@@ -54,8 +64,7 @@ def tables(suite: Suite, pairs: list[Pair]) -> str:
     def compared(name: str, metric: Metric, unit: str) -> list[str]:
         above, below = sides if unit == "/s" else reversed(sides)
         ratios = [metric(pair[above][name]) / metric(pair[below][name]) for pair in pairs]
-        ratio = f"**{number(statistics.median(ratios))}** ({number(min(ratios))}–{number(max(ratios))})"
-        return [name, *(median + unit for median in medians(name, metric)), ratio]
+        return [name, *(median + unit for median in medians(name, metric)), with_range(ratios)]
 
     lines = head("", *sides, "times as fast", "p99, ms", "CPU, µs", "memory, MiB")
     for row in suite.rows:
