@@ -66,8 +66,8 @@ pub use read::{
     Reader, Reserve, Scan, Values, Wanted, holds_of_key,
 };
 pub use snapshot::{
-    FRAME_BYTES_MAX, FRAME_HEADER_BYTES, SnapshotCheck, SnapshotError, SnapshotHeader, SnapshotReader,
-    SnapshotSink, compress_frame, decompress_frame, frame_bytes,
+    Compressor, FRAME_BYTES_MAX, FRAME_HEADER_BYTES, SnapshotCheck, SnapshotError, SnapshotHeader,
+    SnapshotReader, SnapshotSink, decompress_frame, frame_bytes,
 };
 pub use state::{ClusterState, HISTORY_MS, Settings};
 pub use terms::Terms;

@@ -14,8 +14,8 @@ use kvorum_model::{
     Secret, Setting,
 };
 use kvorum_mvcc::{
-    ApplyEntry, Batch, FRAME_BYTES_MAX, FRAME_HEADER_BYTES, LsmStore, MemStore, Options, Payload,
-    SnapshotSink, StateMachine, Store, Wanted, compress_frame, decompress_frame, lsm,
+    ApplyEntry, Batch, Compressor, FRAME_BYTES_MAX, FRAME_HEADER_BYTES, LsmStore, MemStore, Options, Payload,
+    SnapshotSink, StateMachine, Store, Wanted, decompress_frame, lsm,
 };
 use kvorum_wal::disk::{Disk, DiskFile, write_all_at};
 use kvorum_wal::{Base, Entry, HardState, SimDisk, Wal, Write};
@@ -350,7 +350,7 @@ fn snapshot_file(mut input: &[u8]) -> bool {
 }
 
 fn snapshot_frame_examples() -> Vec<Vec<u8>> {
-    let example = |frames: Vec<Bytes>| compress_frame(frames[1].clone()).to_vec();
+    let example = |frames: Vec<Bytes>| Compressor::default().pack(frames[1].clone()).to_vec();
     snapshots().into_iter().map(example).collect()
 }
 

@@ -10,9 +10,32 @@ use lz4_flex::block::{compress_into, decompress, get_maximum_output_size};
 use super::{FRAME_BYTES_MAX, SnapshotError};
 
 const MAGIC: &[u8; 3] = b"kvZ";
+/// A sender sees progress only when the buffers of its connection drain. If they stood for gigabytes, a receiver with a slow disk
+/// would seem stalled, and its leader would stop keeping the log for it.
+const RATIO_MAX: usize = 8;
+
+/// Compresses the frames of one transfer, which together shrink by at most [`RATIO_MAX`].
+#[derive(Debug, Default)]
+pub struct Compressor {
+    /// The bytes of recent frames beyond that ratio. A frame that travels as it is makes up for them.
+    excess_bytes: usize,
+}
+
+impl Compressor {
+    /// What to send for the next frame.
+    pub fn pack(&mut self, frame: Bytes) -> Bytes {
+        let frame_bytes = frame.len();
+        let sent = match self.excess_bytes < (RATIO_MAX - 1) * frame_bytes {
+            true => compress_frame(frame),
+            false => frame,
+        };
+        self.excess_bytes = (self.excess_bytes + frame_bytes).saturating_sub(RATIO_MAX * sent.len());
+        sent
+    }
+}
 
 /// The compressed form of `frame`, or `frame` itself if that is not larger.
-pub fn compress_frame(frame: Bytes) -> Bytes {
+fn compress_frame(frame: Bytes) -> Bytes {
     let length = u32::try_from(frame.len()).expect("a frame is far below 4 GiB");
     let mut out = [&MAGIC[..], &length.to_le_bytes()].concat();
     let start = out.len();
@@ -26,7 +49,7 @@ pub fn compress_frame(frame: Bytes) -> Bytes {
     }
 }
 
-/// Reverses [`compress_frame`], and allocates at most [`FRAME_BYTES_MAX`] for that. The frame's own checksum is not verified here.
+/// Reverses [`Compressor::pack`], and allocates at most [`FRAME_BYTES_MAX`] for that. The frame's own checksum is not verified here.
 pub fn decompress_frame(received: Bytes) -> Result<Bytes, SnapshotError> {
     let Some(compressed) = received.strip_prefix(MAGIC) else {
         return Ok(received);
@@ -64,6 +87,16 @@ mod tests {
         let compressed = compress_frame(text.clone());
         assert!(compressed.len() < 100);
         assert_eq!(decompress_frame(compressed), Ok(text));
+    }
+
+    #[test]
+    fn a_transfer_of_zeros_shrinks_only_by_the_largest_ratio() {
+        let (zeros, mut compressor) = (frame(std::iter::repeat_n(0, 9996)), Compressor::default());
+        let wire_bytes: usize = (0..800).map(|_| compressor.pack(zeros.clone()).len()).sum();
+        assert_eq!(
+            ((800 * zeros.len()) as f64 / wire_bytes as f64).round(),
+            RATIO_MAX as f64
+        );
     }
 
     #[test]

@@ -16,7 +16,7 @@ mod sink;
 #[cfg(test)]
 mod tests;
 
-pub use compression::{compress_frame, decompress_frame};
+pub use compression::{Compressor, decompress_frame};
 pub use format::{FRAME_BYTES_MAX, FRAME_HEADER_BYTES, SnapshotHeader, frame_bytes};
 pub use reader::SnapshotReader;
 pub use sink::{SnapshotCheck, SnapshotSink};

@@ -22,7 +22,7 @@ use kvorum_api::metrics::{Counter, PeerMetrics};
 use kvorum_datadir::claim::Anchors;
 use kvorum_mvcc::lsm::{self, Installer};
 use kvorum_mvcc::{
-    LsmStore, Reader, SnapshotError, SnapshotReader, SnapshotSink, StateMachine, Store, compress_frame,
+    Compressor, LsmStore, Reader, SnapshotError, SnapshotReader, SnapshotSink, StateMachine, Store,
     decompress_frame,
 };
 use kvorum_proto::kvorum::v1::{SnapshotChunk, SnapshotDone, SnapshotOffer};
@@ -357,10 +357,11 @@ fn stream_frames(
     if chunks.blocking_send(first).is_err() {
         return Ok(());
     }
+    let mut compressor = Compressor::default();
     while let Some(frame) = reader.next_frame().map_err(unreadable)? {
         let frame_bytes = frame.len() as u64;
         let data = match wanted.reads_compressed {
-            true => compress_frame(frame),
+            true => compressor.pack(frame),
             false => frame,
         };
         let wire_bytes = data.len() as u64;
