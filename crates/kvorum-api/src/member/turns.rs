@@ -10,6 +10,8 @@ use crate::space::demand::{each_put, visits};
 
 /// A range is taken to have so many keys while the index cannot count them.
 const UNCOUNTED_KEYS: u64 = BYPASS_VISITS_MAX + 1;
+/// A memtable has a key up to five times: in the history, and twice each in the record of its version and in that of its lease.
+const EXTRA_KEY_COPIES: usize = 4;
 
 /// What a write costs the log and the applier.
 #[derive(Clone, Copy)]
@@ -32,14 +34,16 @@ impl MemberApi {
     #[inline]
     pub(super) fn cost_of(&self, command: &Command, request_bytes: usize) -> Cost {
         let mut bytes = request_bytes;
-        let mut records = 0;
+        let (mut records, mut key_bytes) = (0, 0);
         each_put(command, |put| {
             bytes += self.copied_bytes(put);
+            key_bytes += put.key.len();
             records += 1;
         });
+        let overhead_bytes = RECORD_OVERHEAD_BYTES * records.max(1) + EXTRA_KEY_COPIES * key_bytes;
         Cost {
             bytes,
-            stored_bytes: (bytes + RECORD_OVERHEAD_BYTES * records.max(1)) as u64,
+            stored_bytes: (bytes + overhead_bytes) as u64,
             visits: visits(command, |range| self.keys_in(range), |key| self.value_bytes(key)),
         }
     }

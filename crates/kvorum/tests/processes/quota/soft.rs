@@ -187,6 +187,33 @@ async fn neighbour_is_served_after_the_culprit_is_deleted_or_its_lease_ends() {
     }
 }
 
+/// The store keeps such keys several times, so they grow faster than their requests suggest.
+#[tokio::test]
+async fn burst_of_long_leased_keys_does_not_skip_the_steps() {
+    let cluster = start(1, &["--quota-bytes=2560KiB"]).await;
+    let client = cluster.members[0].client();
+    let lease = client.lease_grant(3600, 0).await.unwrap().id;
+    for round in 0.. {
+        let put = |number| {
+            put_op(PutRequest {
+                key: format!("sessions/{round}-{number:04000}").into(),
+                lease,
+                ..PutRequest::default()
+            })
+        };
+        let txn = TxnRequest {
+            success: (0..4).map(put).collect(),
+            ..TxnRequest::default()
+        };
+        if let Err(error) = client.txn(txn).await {
+            assert!(error.to_string().contains("sessions/ holds"), "{error}");
+            break;
+        }
+        assert!(round < 1000, "nothing stops the sessions");
+    }
+    client.put("quiet/new", incompressible(2000)).await.unwrap();
+}
+
 /// Each compaction starts a survey, during which the charge for the quota stands still.
 #[tokio::test]
 async fn creator_is_stopped_although_the_surveys_never_pause() {
