@@ -1,4 +1,4 @@
-# Runs the gate, .ci/run, on each push to a branch. For a tag, the release workflow calls it to run `.ci/run release`.
+# Runs the gate, .ci/run, on each push to a branch. Other workflows call it to run longer checks on the same system.
 name: gate
 
 on:
@@ -7,10 +7,10 @@ on:
   pull_request:
   workflow_call:
     inputs:
-      release:
-        description: Run the random tests at their full counts, and add the checks before a release
-        type: boolean
-        default: false
+      command:
+        description: What to run instead of the gate
+        type: string
+        required: true
 
 permissions:
   contents: read
@@ -25,7 +25,7 @@ jobs:
     if: github.event_name == 'push' || github.event.pull_request.head.repo.full_name != github.repository
     runs-on: ubuntu-24.04
     # GitHub allows no more than 360 minutes.
-    timeout-minutes: ${{ inputs.release && 360 || 90 }}
+    timeout-minutes: ${{ inputs.command && 360 || 90 }}
     container:
       image: rust:1.100-bookworm
       # The tests create namespaces and mount file systems. Without an init, a process that has ended stays a zombie.
@@ -67,18 +67,18 @@ jobs:
           key: tools-${{ hashFiles('tools/tools.toml', 'tools/lint/package-lock.json', 'tests/clients/node/package-lock.json') }}
           restore-keys: tools-
       # Another attempt of a release skips the steps that have passed.
-      - if: inputs.release
+      - if: endsWith(inputs.command, 'release')
         uses: actions/cache/restore@v5
         with:
           path: target/gate/passed
           key: passed-${{ github.run_id }}-${{ github.run_attempt }}
           restore-keys: passed-${{ github.run_id }}-
-      - run: .ci/run ${{ inputs.release && 'release' || '' }}
+      - run: ${{ inputs.command || '.ci/run' }}
         # This leaves the job time to save its progress.
         timeout-minutes: 345
         env:
           REQUIRE_ADVISORIES: "1"
-      - if: always() && inputs.release
+      - if: always() && endsWith(inputs.command, 'release')
         uses: actions/cache/save@v5
         with:
           path: target/gate/passed
@@ -90,4 +90,5 @@ jobs:
           path: |
             target/gate/*.log
             target/clients/*.log
+            target/guest/*/*.log
           overwrite: true

@@ -22,7 +22,7 @@ jobs:
   gate:
     uses: ./.github/workflows/gate.yaml
     with:
-      release: true
+      command: .ci/run release
 
   # A missing setting or a wrong password stops the release before anything is public.
   settings:
