@@ -83,7 +83,7 @@ function Body({ View }) {
   if (needsLogin()) return html`<div class="card welcome"><h2>Log in</h2><${Login} /></div>`;
   const limit = isStatusToken(state.session?.token)
     ? "Until then, your login shows the state of the members, but no keys."
-    : "This page shows one member's own data, which may be out of date.";
+    : "Whatever keys this page shows are one member's own, and may be out of date.";
   return html`
     ${hasNoLeader() && View !== Raft &&
       notice("bad", html`<strong>The cluster has no leader.</strong> Writes fail until a majority of the members

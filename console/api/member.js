@@ -93,7 +93,9 @@ function refusal({ status, headers }, message, { session, isWrite = false }) {
   if (message.includes("URL that `kvorum ui` printed")) return new CallError("refused", message.replaceAll("`", ""));
   const outcome = headers.get("kvorum-outcome");
   const isUncertain = isWrite && (outcome ? outcome === "unknown" : status >= 500);
-  const text = message.replace(/^(etcdserver|kvorum): /, "");
+  const text = message
+    .replace(/^(etcdserver|kvorum): /, "")
+    .replace(/^mvcc: database space exceeded/, "the store is full (the overview says what to do)");
   if (status === 404 && message === "Not Found")
     return new CallError("unsupported", "the member does not know this call");
   if (status >= 502 && headers.get("content-type")?.startsWith("text/html"))

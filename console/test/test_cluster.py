@@ -5,8 +5,10 @@ import http.client
 import json
 import os
 import re
+import subprocess
 
 import pytest
+from processes import clean_environment
 from selenium.webdriver.support.ui import Select
 from store import KVORUM, Store, free_ports, get, served
 
@@ -187,6 +189,24 @@ def test_overview_names_the_prefix_that_fills_the_store(blank, tmp_path, key, cu
         blank.sees("Space is low.", ".notice")
         notices = [" ".join(text.split()) for text in blank.texts(".notice")]
         assert f"Space is low. {culprit} holds 99% of the store, mostly as {form}." in notices
+        blank.driver.get("about:blank")
+
+
+def test_full_store_says_that_it_refuses_puts(blank, tmp_path):
+    with Store(KVORUM, str(tmp_path), 1) as store:
+        store.put({f"ballast/{number}": os.urandom(100_000) for number in range(12)})
+        command = [KVORUM, "settings", "set", "quota", "1MiB", "--yes", "--endpoints", store.endpoints()]
+        subprocess.run(command, env=clean_environment(), check=True)
+        blank.open(store.url(), "#/overview")
+        blank.sees("The store is full, so puts are refused.", ".notice.bad")
+        assert "Space is low." not in blank.text("main")
+
+        blank.go("keys")
+        blank.click("New key")
+        blank.fill(key="more", value="1")
+        blank.click("Save")
+        blank.sees("The store is full (the overview says what to do). Nothing was changed.", "[role=alert]")
+        blank.click("Discard")
         blank.driver.get("about:blank")
 
 

@@ -59,6 +59,7 @@ def test_new_key_does_not_overwrite_and_a_failed_write_tells_its_outcome(page, s
     page.audit("editor")
     page.click("Save")
     page.sees("old", ".theirs")
+    page.sees("This key already exists.", "[role=alert]")
     page.click("Back to editing")
     page.fill(key="k" * 5000)
     page.click("Save")

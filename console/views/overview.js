@@ -48,6 +48,15 @@ function backupTile() {
   return tile("Age of the backup", duration(newest.age_ms), verified);
 }
 
+/** @param {import("../api/state.js").Report["main_prefixes"][number] | undefined} main the largest prefix */
+function spaceNotice(main) {
+  const culprit = main && html`${keyLink(main.path, main.is_folder)} holds ${main.percent}% of the store, mostly as
+    ${" "}${main.is_mostly_history ? "history" : "live keys"}.`;
+  const isFull = state.checkup?.findings.some(({ code, severity }) => code === "quota" && severity === "CRITICAL");
+  if (isFull) return notice("bad", html`The store is full, so puts are refused. ${culprit}`);
+  return culprit && notice("warn", html`Space is low. ${culprit}`);
+}
+
 function Tiles() {
   const all = members();
   const isCurrent = currentCheckup() !== null;
@@ -68,19 +77,17 @@ function Tiles() {
   const softQuota = fullest.quotas?.soft_quota_bytes;
   const quota = softQuota || fullest.quota_bytes;
   const limit = softQuota ? `${size(quota)} (soft)` : size(quota);
-  const main = fullest.main_prefixes.at(0);
   return html`
     ${newest.keys === 0 && !isHidden && !writesGoElsewhere() &&
       notice("info", html`The store is empty. <a href="#/keys">Create a key</a>.`)}
-    ${main && notice("warn", html`Space is low. ${keyLink(main.path, main.is_folder)} holds ${main.percent}% of the
-      store, mostly as ${main.is_mostly_history ? "history" : "live keys"}.`)}
+    ${spaceNotice(fullest.main_prefixes.at(0))}
     <dl class="tiles ${isCurrent ? "" : "old"}">
       ${isHidden
         ? tile("Keys", readableKeys(), "that you may read")
         : tile("Keys", count(newest.keys), `at revision ${count(newest.revision)}`)}
       ${tile("Store", size(used), quota ? html`${meter(used / quota)} of ${limit}` : "no quota")}
-      ${tile("Reads per second", rate(last?.reads), "in the last 10 s")}
-      ${tile("Writes per second", rate(last?.writes), "in the last 10 s")}
+      ${tile("Reads per second", rate(last?.reads), "requests in the last 10 s")}
+      ${tile("Writes per second", rate(last?.writes), "requests in the last 10 s")}
       ${tile("Watchers", count(reports.reduce((sum, { watchers }) => sum + watchers, 0)), counted)}
       ${backupTile()}
     </dl>`;

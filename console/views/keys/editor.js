@@ -47,15 +47,18 @@ function firstDraft(key, bytes) {
   return { name: toEscaped(key), seconds: "", encoding, text: ENCODINGS[encoding].write(bytes) ?? "" };
 }
 
-/** @param {Conflict} conflict */
-const bothVersions = ({ key, mine, theirs }) =>
+/**
+ * @param {Conflict} conflict
+ * @param {string} cause why the key has another value, if it has one
+ */
+const bothVersions = ({ key, mine, theirs }, cause) =>
   !theirs
     ? notice(
         "bad",
         "The key was deleted while you edited it. Nothing was saved. If you create it again, it has no lease.",
       )
     : html`
-  ${notice("bad", `Another client wrote this key at revision ${theirs.mod_revision}. Nothing was saved.`)}
+  ${notice("bad", `${cause} at revision ${theirs.mod_revision}. Nothing was saved.`)}
   <div class="columns even">
     <div class="stack theirs"><h3>Stored now</h3><${Value} name=${key} bytes=${theirs.value} /></div>
     <div class="stack mine"><h3>Yours</h3><${Value} name=${key} bytes=${mine} /></div>
@@ -167,12 +170,13 @@ export class Editor extends Component {
     const { record } = this.props;
     const { conflict, error, isBusy, isDirty } = this.state;
     const key = record?.key ?? conflict?.key;
+    const cause = record ? "Another client wrote this key" : "This key already exists. It was last written";
     return html`
       <${Dialog} title=${record ? "Edit key" : "New key"} isWide isKept=${isDirty || isBusy}>
         <form onSubmit=${this.save}>
           ${key && html`<p>${keyText(key)}</p>`}
           <div class="stack" hidden=${Boolean(conflict)}>${this.fields()}</div>
-          ${conflict && bothVersions(conflict)}
+          ${conflict && bothVersions(conflict, cause)}
           ${this.expiry()}
           ${error && notice("bad", error)}
           <footer>
