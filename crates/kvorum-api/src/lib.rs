@@ -19,6 +19,7 @@ pub mod errors;
 pub mod excerpt;
 pub mod fair;
 pub mod grpc;
+pub mod json_text;
 pub mod limits;
 pub mod locks;
 pub mod member;
@@ -43,6 +44,7 @@ mod tests {
         "port",
         "blocking",
         "excerpt",
+        "json_text",
         "mutex",
         "clock",
         "time",

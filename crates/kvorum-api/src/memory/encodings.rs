@@ -27,7 +27,7 @@ pub enum Source<'a> {
     Changes(Cow<'a, [Event]>),
     /// A `WatchResponse` in protobuf, for the JSON gateway.
     Response(Cow<'a, [u8]>),
-    /// The field of such a response with one large event.
+    /// One large event of such a response.
     Event(Cow<'a, [u8]>),
 }
 

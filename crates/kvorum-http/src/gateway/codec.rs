@@ -8,14 +8,14 @@ use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use kvorum_api::memory::ClientMemory;
 use kvorum_api::memory::budget::{Budget, Held, Reserved};
-use kvorum_api::memory::encodings::Source;
+use prost_reflect::MessageDescriptor;
 use prost_reflect::prost::encoding::{WireType, decode_key, decode_varint};
-use prost_reflect::{DynamicMessage, FieldDescriptor, MessageDescriptor};
 use tokio_stream::{Stream, StreamExt};
 use tonic::Status;
 use tonic::body::Body;
 
-use super::{Caller, Gateway, Method, json};
+use super::object::Object;
+use super::{Caller, Gateway, Method};
 use crate::calls::{PREFIX_BYTES, check};
 
 /// The fields of an incomplete message are converted once they have this many bytes.
@@ -70,15 +70,13 @@ pub(super) struct Responses {
     /// The memory reservation of the service's response.
     pub(super) held: Option<Held>,
     body: Body,
-    descriptor: MessageDescriptor,
+    object: Object,
     budget: Option<Budget>,
     /// A field is converted as a whole, which takes three times its size. Only the operations of a transaction can be large.
     field_bytes_max: usize,
     received: BytesMut,
     /// The bytes of the current message that are not converted yet; `None` between messages.
     left: Option<usize>,
-    /// The last field that was written of the current message. If it is a list, its `]` is not written yet.
-    last_field: Option<FieldDescriptor>,
 }
 
 impl Responses {
@@ -86,12 +84,11 @@ impl Responses {
         Responses {
             held: None,
             body,
-            descriptor,
+            object: Object::new(descriptor),
             budget: None,
             field_bytes_max: usize::MAX,
             received: BytesMut::new(),
             left: None,
-            last_field: None,
         }
     }
 
@@ -117,26 +114,14 @@ impl Responses {
         Ok(self.take(bytes))
     }
 
-    /// Appends the JSON of a response from [`Self::next_whole`]. Streams that lag get the same event in different responses,
-    /// so each large field is shared by itself.
+    /// Appends the JSON of a response from [`Self::next_whole`]. With `memory`, other streams share the work.
     pub(super) fn write_whole(
         &mut self,
-        mut message: Bytes,
+        message: &[u8],
         json: &mut Vec<u8>,
         memory: Option<&ClientMemory>,
     ) -> Result<(), Status> {
-        let mut is_first = true;
-        while is_first || !message.is_empty() {
-            let bytes = match complete_fields(&message[..message.len().min(BATCH_BYTES)]) {
-                (0, 0) => message.len(),
-                (0, large_field) => large_field.min(message.len()),
-                (small_fields, _) => small_fields,
-            };
-            let (fields, memory) = (message.split_to(bytes), memory.filter(|_| bytes > BATCH_BYTES));
-            json.append(&mut self.convert(fields, is_first, message.is_empty(), memory)?.json);
-            is_first = false;
-        }
-        Ok(())
+        Ok(self.object.write_whole(message, json, memory)?)
     }
 
     /// Takes a frame from the service. Returns false after the last response.
@@ -167,7 +152,7 @@ impl Responses {
                 if complete == left || complete >= BATCH_BYTES {
                     self.left = (complete < left).then(|| left - complete);
                     let fields = self.take(complete);
-                    return self.convert(fields, is_first, complete == left, None).map(Some);
+                    return self.convert(&fields, is_first, complete == left).map(Some);
                 }
                 if next_field > self.field_bytes_max {
                     return Err(Status::aborted(
@@ -200,50 +185,15 @@ impl Responses {
         taken
     }
 
-    /// Converts the next fields of a message. Protobuf decodes some fields of a message like a whole message, and the elements
-    /// of a list follow each other. With `memory`, other streams share the work.
-    fn convert(
-        &mut self,
-        fields: Bytes,
-        is_first: bool,
-        is_last: bool,
-        memory: Option<&ClientMemory>,
-    ) -> Result<Text, Status> {
-        let message = DynamicMessage::decode(self.descriptor.clone(), fields.clone());
-        let message = message.map_err(|error| Status::internal(error.to_string()))?;
-        let write = || json::write(&message, "", "");
-        let object = match memory {
-            None => write(),
-            Some(memory) => {
-                let (encodings, source) = (memory.encodings(), Source::Event(fields[..].into()));
-                let known = encodings.get(&source, memory.chunks());
-                known.unwrap_or_else(|| encodings.insert(&source, write().to_vec(), memory.chunks()))
-            }
-        };
-        let mut members = &object[1..object.len() - 1];
-        let mut json = Vec::with_capacity(object.len() + 16);
+    /// Converts the next fields of a message.
+    fn convert(&mut self, fields: &[u8], is_first: bool, is_last: bool) -> Result<Text, Status> {
+        let mut json = Vec::with_capacity(2 * fields.len());
         if is_first {
             json.push(b'{');
         }
-        let mut fields = message.fields().map(|(field, _)| field);
-        if let Some(first) = fields.next() {
-            match &self.last_field {
-                Some(last) if *last == first => members = &members[first.name().len() + r#""":["#.len()..],
-                Some(last) if last.is_list() => json.push(b']'),
-                _ => {}
-            }
-            json.extend(self.last_field.is_some().then_some(b','));
-            let last = self.last_field.insert(fields.last().unwrap_or(first));
-            json.extend_from_slice(&members[..members.len() - usize::from(last.is_list())]);
-        }
+        self.object.write_fields(fields, &mut json, None)?;
         if is_last {
-            json.extend(
-                self.last_field
-                    .take()
-                    .filter(FieldDescriptor::is_list)
-                    .map(|_| b']'),
-            );
-            json.push(b'}');
+            self.object.end(&mut json);
         }
         Ok(Text {
             json,
@@ -282,6 +232,7 @@ mod tests {
 
     use super::*;
     use crate::calls::framed;
+    use crate::gateway::json;
 
     #[tokio::test]
     async fn the_json_does_not_depend_on_the_frames() {
@@ -326,7 +277,7 @@ mod tests {
             for text in &texts {
                 let bytes = responses.next_bytes().await.unwrap().unwrap();
                 let (message, mut json) = (responses.next_whole(bytes).await.unwrap(), Vec::new());
-                responses.write_whole(message, &mut json, None).unwrap();
+                responses.write_whole(&message, &mut json, None).unwrap();
                 assert!(json == text.as_bytes(), "as a whole, in frames of {frame_bytes}");
             }
         }

@@ -1,6 +1,5 @@
-//! Messages in protobuf's JSON format, as in etcd's gateway. Output uses the field names of the `.proto` files and
-//! omits default values. 64-bit integers are written as strings, bytes as base64, and enums by name. Input may also use
-//! camel case field names. Unknown fields are ignored.
+//! Reads requests in protobuf's JSON format, as etcd's gateway does. Fields have the names of the `.proto` files, or those in camel
+//! case. Unknown fields are ignored.
 //!
 //! A field that appears twice is rejected as ambiguous. `prev_kv` and `prevKv` count as the same field.
 //!
@@ -11,10 +10,10 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::fmt;
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use kvorum_api::excerpt::of_json_error;
 use kvorum_api::methods::request_limits::Lists;
-use prost_reflect::{DeserializeOptions, DynamicMessage, Kind, MessageDescriptor, SerializeOptions};
+use prost_reflect::{DeserializeOptions, DynamicMessage, Kind, MessageDescriptor};
 use serde::de::{DeserializeSeed, Error, IgnoredAny, MapAccess, SeqAccess, Unexpected, Visitor};
 use serde_json::Deserializer;
 use tonic::Status;
@@ -127,24 +126,6 @@ impl<'de> Visitor<'de> for Screen<'_> {
     }
 }
 
-/// Converts a message to JSON, with the prefix `before` and the suffix `after`.
-pub(super) fn write(message: &DynamicMessage, before: &str, after: &str) -> Bytes {
-    let options = SerializeOptions::new()
-        .stringify_64_bit_integers(true)
-        .use_proto_field_name(true)
-        .skip_default_fields(true);
-    let mut out = BytesMut::new();
-    out.put_slice(before.as_bytes());
-    let mut writer = out.writer();
-    let mut serializer = serde_json::Serializer::new(&mut writer);
-    message
-        .serialize_with_options(&mut serializer, &options)
-        .expect("JSON can represent every message");
-    let mut out = writer.into_inner();
-    out.put_slice(after.as_bytes());
-    out.freeze()
-}
-
 /// Splits a stream of bytes into consecutive JSON objects.
 #[derive(Debug)]
 pub(super) struct Objects {
@@ -229,8 +210,10 @@ impl Objects {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use prost_reflect::DescriptorPool;
+    use prost_reflect::prost::Message;
 
     use super::*;
+    use crate::gateway::object::Object;
 
     fn descriptor(name: &str) -> MessageDescriptor {
         let pool = DescriptorPool::decode(kvorum_proto::DESCRIPTORS).unwrap();
@@ -264,7 +247,11 @@ mod tests {
     #[track_caller]
     fn check(name: &str, json: &str, expected: &str) {
         let message = read(&descriptor(name), json.as_bytes()).unwrap();
-        assert_eq!(write(&message, "", ""), expected, "{json}");
+        let (mut object, mut written) = (Object::new(descriptor(name)), Vec::new());
+        object
+            .write_whole(&message.encode_to_vec(), &mut written, None)
+            .unwrap();
+        assert_eq!(str::from_utf8(&written), Ok(expected), "{json}");
     }
 
     #[test]

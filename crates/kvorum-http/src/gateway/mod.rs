@@ -4,7 +4,7 @@
 //! the response to JSON. A JSON request therefore passes the same checks as a gRPC request. The conversion uses
 //! protobuf descriptors, so a new method needs only a path in its row of [`METHODS`].
 //!
-//! The format is that of etcd 3.6 (grpc-gateway 2); see [`json`] for messages. Each streamed response is a line
+//! The format is that of etcd 3.6 (grpc-gateway 2); see [`json`] for requests and [`object`] for responses. Each streamed response is a line
 //! `{"result":…}`, and a failed stream ends with a line `{"error":…}`. Streamed requests arrive as consecutive JSON
 //! objects in the body, or as websocket messages.
 //!
@@ -13,6 +13,7 @@
 
 mod codec;
 mod json;
+mod object;
 mod stream;
 mod websocket;
 

@@ -130,7 +130,7 @@ impl Lines {
         }
         let mut line = LINE_START.to_vec();
         self.responses
-            .write_whole(response.clone(), &mut line, Some(&self.memory))?;
+            .write_whole(&response, &mut line, Some(&self.memory))?;
         line.extend_from_slice(LINE_END);
         Ok(encodings.insert(&source, line, budget))
     }

@@ -15,6 +15,9 @@ use super::{Failure, json};
 
 /// The text is sent as soon as it has this many bytes.
 const FLUSH_BYTES: usize = 4 * 1024;
+/// Many keys leave in so many larger pieces, or in more of the largest size. Each piece costs a system call at both ends.
+const PIECES_OF_KEYS: usize = 32;
+const FLUSH_BYTES_MAX: usize = 60 * 1024;
 /// Tells an `EventSource` to reconnect after a second.
 const PREAMBLE: &str = "retry: 1000\n\n";
 /// How long the last event of a stream waits for its client.
@@ -58,12 +61,20 @@ impl Events {
         self.finish(Some(INCOMPLETE));
     }
 
-    pub(super) async fn key(&mut self, kv: &KeyValue) {
-        self.begin("key", "");
-        for piece in json::record(kv) {
-            self.write(piece.as_bytes()).await;
+    /// Sends some of the present keys, whose memory the caller has reserved. The pieces grow with that reservation, and stay far below it.
+    pub(super) async fn keys(&mut self, kvs: &[KeyValue]) {
+        let bytes: usize = kvs.iter().map(|kv| kv.key.len() + kv.value.len()).sum();
+        let flush_bytes = (bytes / PIECES_OF_KEYS).clamp(FLUSH_BYTES, FLUSH_BYTES_MAX);
+        for kv in kvs {
+            self.begin("key", "");
+            for text in json::record(kv) {
+                self.unsent.extend_from_slice(text.as_bytes());
+                if self.unsent.len() >= flush_bytes {
+                    self.flush().await;
+                }
+            }
+            self.finish(None);
         }
-        self.finish(None);
     }
 
     /// Says that the client's copy is that of a revision. `name` is `ready` or `heartbeat`.

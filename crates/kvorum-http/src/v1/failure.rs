@@ -6,12 +6,13 @@ use http::header::{RETRY_AFTER, WWW_AUTHENTICATE};
 use http::{HeaderValue, Response, StatusCode};
 use kvorum_api::errors::RequestError;
 use kvorum_api::excerpt::bounded;
+use kvorum_api::json_text::escaped;
 use kvorum_model::Revision;
 use kvorum_proto::{EtcdError, OUTCOME, Outcome, Reason};
 use tonic::body::Body;
 use tonic::{Code, Status};
 
-use super::{REVISION, json};
+use super::REVISION;
 use crate::answers::in_json_text;
 use crate::bodies::Failed;
 
@@ -183,7 +184,7 @@ impl Failure {
 
     pub(super) fn to_json(&self, is_write: bool) -> String {
         let (_, code) = self.status_and_code();
-        let message = json::escaped(&bounded(&self.message));
+        let message = escaped(&bounded(&self.message));
         let outcome = match is_write {
             true => format!(r#","outcome":"{}""#, self.outcome.as_str()),
             false => String::new(),

@@ -7,6 +7,7 @@ use std::iter::{from_fn, once};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
+use kvorum_api::json_text::escaped;
 use kvorum_model::KeyValue;
 
 use super::Failure;
@@ -56,19 +57,6 @@ pub(super) fn field<'a>(name: &str, bytes: &'a [u8]) -> impl Iterator<Item = Str
     once(format!("\"{name}{suffix}\":\""))
         .chain(content)
         .chain(once("\"".to_owned()))
-}
-
-/// The content of a JSON string. It has none of Unicode's line ends either, at which some libraries split a stream.
-pub(super) fn escaped(text: &str) -> String {
-    let quoted = serde_json::to_string(text).expect("each text is a JSON string");
-    let content = &quoted[1..quoted.len() - 1];
-    if content.is_ascii() {
-        return content.to_owned();
-    }
-    content
-        .replace('\u{85}', "\\u0085")
-        .replace('\u{2028}', "\\u2028")
-        .replace('\u{2029}', "\\u2029")
 }
 
 /// The bytes of a field in a request, which may be given as `name` or as `name_b64`.

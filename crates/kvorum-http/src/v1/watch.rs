@@ -236,9 +236,7 @@ impl Stream {
         while let Some(part) = parts.next().await {
             // The part keeps its memory reserved until it is dropped.
             let part = part?;
-            for kv in &part.seen.answer.kvs {
-                self.events.key(kv).await;
-            }
+            self.events.keys(&part.seen.answer.kvs).await;
         }
         self.events.mark("ready", Bookmark::at(&self.api, revision));
         self.has_caught_up = true;
