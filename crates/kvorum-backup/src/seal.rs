@@ -12,6 +12,7 @@ use std::path::Path;
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use aws_lc_rs::hmac;
 use bytes::Bytes;
+use kvorum_store::lz4;
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::Error;
@@ -92,7 +93,7 @@ fn checksum(name: &str, bytes: &[u8]) -> [u8; 16] {
 }
 
 pub(crate) fn seal(key: Option<&Key>, name: &str, content: &[u8]) -> Bytes {
-    let mut content = lz4_flex::block::compress_prepend_size(content);
+    let mut content = lz4::compress_with_length(content);
     let Some(key) = key else {
         let mut sealed = Vec::with_capacity(PLAIN.len() + content.len() + 16);
         sealed.extend_from_slice(PLAIN);
@@ -142,6 +143,6 @@ pub(crate) fn open(key: Option<&Key>, name: &str, sealed: Bytes) -> Option<Bytes
     let (length, block) = content.split_first_chunk()?;
     let length = Some(u32::from_le_bytes(*length) as usize).filter(|length| *length <= CONTENT_BYTES_MAX)?;
     // LZ4 expands a block at most 255 times.
-    let content = lz4_flex::block::decompress(block, length.min(block.len().saturating_mul(255))).ok()?;
+    let content = lz4::decompress(block, length.min(block.len().saturating_mul(255)))?;
     (content.len() == length).then(|| content.into())
 }

@@ -21,6 +21,7 @@ mod contract;
 pub mod history;
 mod key_map;
 pub mod lsm;
+pub mod lz4;
 mod mem;
 pub mod sorter;
 pub mod work;

@@ -1,6 +1,7 @@
 //! Objects as files. The directory is looked up for each request, because a volume may come and go.
 
 use std::fs::{self, DirBuilder};
+use std::io::{self, Read};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -10,7 +11,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use kvorum_wal::disk::inherit_owner;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path as Name;
-use object_store::{Error as StoreError, ObjectStore, ObjectStoreExt, PutMode};
+use object_store::{Error as StoreError, GetResult, GetResultPayload, ObjectStore, ObjectStoreExt, PutMode};
 
 use super::privacy::Privacy;
 use super::requests::{Attempt, Requests, Stake};
@@ -120,13 +121,29 @@ impl Directory {
     }
 }
 
+/// Replaces [`GetResult::bytes`], which first clears its buffer byte by byte, because its crate is not optimized.
+async fn read(found: GetResult) -> Result<Bytes, StoreError> {
+    let GetResultPayload::File(mut file, _) = found.payload else {
+        return found.bytes().await;
+    };
+    let read = tokio::task::spawn_blocking(move || -> io::Result<Bytes> {
+        let mut content = Vec::new();
+        file.read_to_end(&mut content)?;
+        Ok(content.into())
+    });
+    read.await?.map_err(|error| StoreError::Generic {
+        store: "LocalFileSystem",
+        source: error.into(),
+    })
+}
+
 impl Objects for Directory {
     fn get(&self, name: &str) -> Result<Option<Bytes>, Error> {
         self.send(&|store| {
             let name = Name::from(name);
             Box::pin(async move {
                 match store.get(&name).await {
-                    Ok(found) => found.bytes().await.map(Some),
+                    Ok(found) => read(found).await.map(Some),
                     Err(StoreError::NotFound { .. }) => Ok(None),
                     Err(error) => Err(error),
                 }
