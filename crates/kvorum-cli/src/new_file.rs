@@ -5,6 +5,7 @@
 
 use std::fs::{self, File, Metadata};
 use std::io::{self, BufWriter, ErrorKind, Write};
+use std::ops::Range;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
@@ -16,6 +17,8 @@ use crate::failure::{self, Failure};
 use crate::scratch::Scratch;
 
 const BUFFER_BYTES: usize = 1 << 20;
+/// The disk begins to write a file in parts of this size, so that little is left for the final sync.
+const WRITEBACK_BYTES: u64 = 4 << 20;
 /// Linux follows as many links.
 const LINKS_MAX: usize = 40;
 /// The name of the temporary file in its directory.
@@ -26,6 +29,8 @@ const PARTIAL: &str = "file";
 pub struct NewFile {
     path: PathBuf,
     out: BufWriter<File>,
+    /// The bytes of the file that the disk was not asked to write yet.
+    waiting: Range<u64>,
     /// The directory of the temporary file; `None` for a pipe or a device.
     scratch: Option<Scratch>,
 }
@@ -57,6 +62,7 @@ impl NewFile {
         Ok(NewFile {
             path,
             out: BufWriter::with_capacity(BUFFER_BYTES, file),
+            waiting: 0..0,
             scratch,
         })
     }
@@ -72,6 +78,23 @@ impl NewFile {
     /// Fails if writing, syncing or renaming fails. No temporary file is left behind.
     pub fn commit(mut self) -> Result<(), Failure> {
         self.finish().map_err(|error| cannot(&self.path, &error))
+    }
+
+    fn begin_writeback(&mut self) -> io::Result<()> {
+        self.out.flush()?;
+        // Linux begins to write the pages, and keeps them because they are dirty. Ignore the error: the final sync writes them anyway.
+        #[cfg(target_os = "linux")]
+        {
+            let Range { start, end } = self.waiting;
+            let _ = rustix::fs::fadvise(
+                self.as_file(),
+                start,
+                (end - start).try_into().ok(),
+                rustix::fs::Advice::DontNeed,
+            );
+        }
+        self.waiting.start = self.waiting.end;
+        Ok(())
     }
 
     fn finish(&mut self) -> io::Result<()> {
@@ -90,11 +113,16 @@ impl NewFile {
 
 impl Write for NewFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.out.write(bytes).map_err(|error| match error.kind() {
+        if self.scratch.is_some() && self.waiting.end - self.waiting.start >= WRITEBACK_BYTES {
+            self.begin_writeback()?;
+        }
+        let written = self.out.write(bytes).map_err(|error| match error.kind() {
             // Commands end in silence at a broken pipe, which suits only `| head`.
             ErrorKind::BrokenPipe => io::Error::other("the reader has closed the pipe"),
             _ => error,
-        })
+        })?;
+        self.waiting.end += written as u64;
+        Ok(written)
     }
 
     fn flush(&mut self) -> io::Result<()> {

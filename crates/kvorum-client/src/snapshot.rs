@@ -8,7 +8,7 @@ use bytes::Bytes;
 use kvorum_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use kvorum_proto::etcdserverpb::{RangeRequest, SnapshotRequest, StatusRequest, StatusResponse};
 use kvorum_proto::kvorum::v1::MomentRequest;
-use kvorum_proto::{SNAPSHOT_FORMAT, SNAPSHOT_LINEARIZABLE};
+use kvorum_proto::{SNAPSHOT_FORMAT, SNAPSHOT_LINEARIZABLE, SNAPSHOT_UNMEASURED};
 use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 use tonic::Status;
@@ -188,6 +188,9 @@ impl Client {
             .await
             .map_err(Unreachable::into_error)?;
         let mut request = route.request(SnapshotRequest {});
+        request
+            .metadata_mut()
+            .insert(SNAPSHOT_UNMEASURED, MetadataValue::from_static("true"));
         if let Some(format) = format {
             request
                 .metadata_mut()

@@ -27,6 +27,9 @@ pub const SNAPSHOT_FORMAT: &str = "kvorum-snapshot-format";
 /// The request metadata with which `Maintenance.Snapshot` fails unless the member can confirm that it has all acknowledged writes.
 pub const SNAPSHOT_LINEARIZABLE: &str = "kvorum-snapshot-linearizable";
 
+/// The request metadata with which a client of `Maintenance.Snapshot` says that it needs `remaining_bytes` only to find the end.
+pub const SNAPSHOT_UNMEASURED: &str = "kvorum-snapshot-unmeasured";
+
 /// The request metadata with which a standby announces its feature level to `Replication.Pull` and `Replication.Snapshot`.
 pub const STANDBY_LEVEL: &str = "kvorum-standby-level";
 

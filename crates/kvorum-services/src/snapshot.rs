@@ -3,7 +3,7 @@
 //!
 //! The format is etcd's (`kvorum-etcd-files`), or kvorum's own (`docs/internals/design/snapshot-format.md`) with the same frames as a snapshot
 //! sent between members. Either is generated in two passes over one view of the store. The first computes the length, and the
-//! second sends the bytes. Only a few messages are in memory at a time, even if the client reads slowly.
+//! second sends the bytes. kvorum's own client needs no length, and so spares its format the first pass. Only a few messages are in memory at a time, even if the client reads slowly.
 
 use std::io::{self, Write};
 use std::panic::resume_unwind;
@@ -20,7 +20,7 @@ use kvorum_api::member::access::download::Download;
 use kvorum_api::replica::local::{LocalState, SnapshotFrames};
 use kvorum_etcd_files::{Error, Export};
 use kvorum_mvcc::exchange::Contents;
-use kvorum_proto::{SNAPSHOT_FORMAT, etcdserverpb as pb};
+use kvorum_proto::{SNAPSHOT_FORMAT, SNAPSHOT_UNMEASURED, etcdserverpb as pb};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::SendTimeoutError;
@@ -42,7 +42,10 @@ const STALL_MAX: Duration = Duration::from_secs(600);
 pub(crate) type SnapshotStream = Download<pb::SnapshotResponse>;
 
 enum Source {
-    Own(Box<dyn SnapshotFrames>),
+    Own {
+        frames: Box<dyn SnapshotFrames>,
+        needs_length: bool,
+    },
     Etcd(Box<dyn Contents>),
 }
 
@@ -81,7 +84,10 @@ pub(crate) async fn stream(
     let held = held_for_client(state, "a snapshot download");
     let source = match is_etcds {
         true => Source::Etcd(held.contents()),
-        false => Source::Own(held.snapshot()),
+        false => Source::Own {
+            frames: held.snapshot(),
+            needs_length: !metadata.contains_key(SNAPSHOT_UNMEASURED),
+        },
     };
     let (messages, receiver) = mpsc::channel(MESSAGES_AHEAD);
     let blobs = Blobs {
@@ -105,11 +111,18 @@ fn feed(source: Source, place_to_sort: Option<impl Send>, blobs: &Blobs) -> Resu
             let export = Export::plan(contents, &mut |_, _| !blobs.messages.is_closed())?;
             // A slow download must not hold up other sorts.
             drop(place_to_sort);
-            blobs.send_written(export.bytes(), |out| export.write(out))
+            blobs.send_written(Some(export.bytes()), |out| export.write(out))
         }
-        Source::Own(mut frames) => {
-            let bytes = frames.measure(&|| !blobs.messages.is_closed())?;
-            blobs.send_written(bytes.ok_or(Error::Cancelled)?, |out| {
+        Source::Own {
+            mut frames,
+            needs_length,
+        } => {
+            let goes_on = || !blobs.messages.is_closed();
+            let bytes = match needs_length {
+                true => Some(frames.measure(&goes_on)?.ok_or(Error::Cancelled)?),
+                false => None,
+            };
+            blobs.send_written(bytes, |out| {
                 while let Some(frame) = frames.next_frame()? {
                     out.write_all(&frame)?;
                 }
@@ -127,14 +140,15 @@ struct Blobs {
 }
 
 impl Blobs {
-    /// Sends the `bytes` bytes that `write` makes, the padding and the hash. The hash may take longer than `write`, so another
-    /// thread computes it.
+    /// Sends what `write` makes, the padding and the hash. The hash may take longer than `write`, so another thread computes it.
+    ///
+    /// If the number of `bytes` is not known, each message says that more remain, and an empty one marks the end.
     fn send_written(
         &self,
-        bytes: u64,
+        bytes: Option<u64>,
         write: impl FnOnce(&mut dyn Write) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let padded_bytes = bytes.next_multiple_of(SECTOR_BYTES);
+        let padded_bytes = bytes.map_or(u64::MAX, |bytes| bytes.next_multiple_of(SECTOR_BYTES));
         let (sender, received) = sync_channel(1);
         let hash = std::thread::scope(|scope| {
             let sending = std::thread::Builder::new().name("snapshot-hash".into());
@@ -143,11 +157,14 @@ impl Blobs {
                 sender,
                 waiting: Vec::new(),
             };
-            let written = write(&mut pieces).and_then(|()| Ok(pieces.finish(padded_bytes - bytes)?));
+            let written = write(&mut pieces).and_then(|()| Ok(pieces.finish()?));
             // The sender's error comes first, because it also makes `write` fail.
             let hash = sending.join().unwrap_or_else(|panic| resume_unwind(panic))?;
             written.map(|()| hash)
         })?;
+        if bytes.is_none() {
+            self.send(Bytes::new(), 0)?;
+        }
         Ok(self.send(Bytes::copy_from_slice(hash.as_ref()), 0)?)
     }
 
@@ -190,9 +207,18 @@ struct Pieces {
 }
 
 impl Pieces {
-    fn finish(mut self, padding_bytes: u64) -> io::Result<()> {
-        self.write_all(&vec![0; padding_bytes as usize])?;
-        self.flush()
+    /// Adds the padding. All earlier pieces are whole sectors.
+    fn finish(mut self) -> io::Result<()> {
+        let padded_bytes = self.waiting.len().next_multiple_of(SECTOR_BYTES as usize);
+        self.waiting.resize(padded_bytes, 0);
+        self.send()
+    }
+
+    fn send(&mut self) -> io::Result<()> {
+        let piece = std::mem::take(&mut self.waiting).into();
+        self.sender
+            .send(piece)
+            .map_err(|_| io::ErrorKind::BrokenPipe.into())
     }
 }
 
@@ -202,15 +228,12 @@ impl Write for Pieces {
         self.waiting.reserve_exact(room);
         self.waiting.extend_from_slice(&bytes[..bytes.len().min(room)]);
         if self.waiting.len() == PIECE_BYTES {
-            self.flush()?;
+            self.send()?;
         }
         Ok(bytes.len().min(room))
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        let piece = std::mem::take(&mut self.waiting).into();
-        self.sender
-            .send(piece)
-            .map_err(|_| io::ErrorKind::BrokenPipe.into())
+        Ok(())
     }
 }
