@@ -3,14 +3,15 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_proto::STANDBY_LEVEL;
+use kvorum_proto::{READS_COMPRESSED, STANDBY_LEVEL};
 use tokio::time::timeout;
+use tonic::metadata::MetadataValue;
 use tonic::{Request, Streaming};
 
 use crate::call::Call;
 use crate::endpoint::Unreachable;
 use crate::proto::v1::replication_client::ReplicationClient;
-use crate::proto::v1::{SiteBytes, SiteChangeRequest, SiteStatus, SiteStatusRequest};
+use crate::proto::v1::{SiteBytes, SiteChangeRequest, SitePiece, SiteStatus, SiteStatusRequest};
 use crate::snapshot::failed;
 use crate::transfer::Transfer;
 use crate::{Client, Error};
@@ -65,7 +66,9 @@ impl Client {
         let mut request = Request::new(SiteBytes {
             bytes: wish.unwrap_or_default(),
         });
-        request.metadata_mut().insert(STANDBY_LEVEL, feature_level.into());
+        let metadata = request.metadata_mut();
+        metadata.insert(STANDBY_LEVEL, feature_level.into());
+        metadata.insert(READS_COMPRESSED, MetadataValue::from_static("true"));
         let signed = self.sign(&channel, self.attempt_timeout(), &mut request).await;
         signed.map_err(|status| failed(&status))?;
         let transfer = Transfer::begin();
@@ -91,20 +94,20 @@ impl Client {
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct Pieces {
-    stream: Streaming<SiteBytes>,
+    stream: Streaming<SitePiece>,
     transfer: Transfer,
     patience: Duration,
 }
 
 impl Pieces {
     /// `None` after the last piece.
-    pub async fn next(&mut self) -> Result<Option<Bytes>, Error> {
+    pub async fn next(&mut self) -> Result<Option<SitePiece>, Error> {
         let message = self
             .transfer
             .wait_for(self.stream.message(), self.patience, None)
             .await;
         let piece = message.ok_or_else(|| silence(self.patience))?;
-        Ok(piece.map_err(|status| failed(&status))?.map(|piece| piece.bytes))
+        piece.map_err(|status| failed(&status))
     }
 }
 

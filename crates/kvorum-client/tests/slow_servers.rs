@@ -160,7 +160,11 @@ fn response_to(method: &str) -> Vec<u8> {
             ..Default::default()
         }
         .encode_to_vec(),
-        "Snapshot" => v1::SiteBytes { bytes: value }.encode_to_vec(),
+        "Snapshot" => v1::SitePiece {
+            bytes: value,
+            is_compressed: false,
+        }
+        .encode_to_vec(),
         _ => Vec::new(),
     }
 }
@@ -255,7 +259,7 @@ async fn follow_reads_a_state_that_takes_longer_than_a_call() {
 async fn standby_receives_a_piece_that_takes_longer_than_its_timeout() {
     let client = Server::narrow().client().await.with_timeout(3 * SECOND);
     let mut pieces = client.pull_site(None, 0).await.unwrap();
-    assert_eq!(pieces.next().await.unwrap().unwrap().len(), VALUE.len());
+    assert_eq!(pieces.next().await.unwrap().unwrap().bytes.len(), VALUE.len());
 }
 
 /// A TCP proxy that forwards requests slowly, so that pings wait behind their data.

@@ -33,6 +33,9 @@ pub const SNAPSHOT_UNMEASURED: &str = "kvorum-snapshot-unmeasured";
 /// The request metadata with which a standby announces its feature level to `Replication.Pull` and `Replication.Snapshot`.
 pub const STANDBY_LEVEL: &str = "kvorum-standby-level";
 
+/// The request metadata with which a standby accepts compressed pieces from `Replication.Snapshot`.
+pub const READS_COMPRESSED: &str = "kvorum-reads-compressed";
+
 /// Every message and service as a `google.protobuf.FileDescriptorSet`, encoded.
 pub const DESCRIPTORS: &[u8] = include_bytes!("generated/descriptors.bin");
 

@@ -15,9 +15,9 @@ use kvorum_api::member::site::Question;
 use kvorum_api::replica::local::LocalState;
 use kvorum_api::rpc;
 use kvorum_mvcc::site::{Call, Feed, Order, SiteInfo, Wish};
-use kvorum_mvcc::{SITES, floor};
-use kvorum_proto::STANDBY_LEVEL;
-use kvorum_proto::kvorum::v1::SiteBytes;
+use kvorum_mvcc::{Compressor, SITES, floor};
+use kvorum_proto::kvorum::v1::{SiteBytes, SitePiece};
+use kvorum_proto::{READS_COMPRESSED, STANDBY_LEVEL};
 use tokio::sync::mpsc;
 use tonic::{Request, Status};
 
@@ -35,7 +35,7 @@ const POLL: Duration = Duration::from_millis(10);
 /// Less than the caller waits, so that it learns the cause.
 const REHEARSAL: Duration = Duration::from_secs(5);
 
-type Piece = Result<SiteBytes, Status>;
+type Piece = Result<SitePiece, Status>;
 
 pub(crate) fn service(api: MemberApi) -> Service<MemberApi> {
     Service::new("kvorum.v1.Replication", api)
@@ -138,10 +138,10 @@ async fn pull(
         .reads
         .on_thread(move || feed.answer(&wish, feature_level).map(|page| page.encode()));
     let page = page.await?.map_err(|error| state_status(error.into()))?;
-    Ok(futures_util::stream::iter(pieces(page)))
+    Ok(futures_util::stream::iter(pieces(page, None)))
 }
 
-async fn snapshot(api: &MemberApi, request: Request<SiteBytes>) -> Result<Download<SiteBytes>, Status> {
+async fn snapshot(api: &MemberApi, request: Request<SiteBytes>) -> Result<Download<SitePiece>, Status> {
     let context = Context::of(&request, &api.handle)?;
     require_right(api, &context, false).await?;
     let feature_level = announced_level(&request)?;
@@ -151,10 +151,13 @@ async fn snapshot(api: &MemberApi, request: Request<SiteBytes>) -> Result<Downlo
     let feed = feed_of(&*held)?;
     // The barrier may have brought a change of the caller's roles.
     require_right(api, &context, false).await?;
+    let reads_compressed = request.metadata().contains_key(READS_COMPRESSED);
+    let mut compressor = reads_compressed.then(Compressor::default);
     let (sender, receiver) = mpsc::channel(PIECES_AHEAD);
     tokio::task::spawn_blocking(move || {
         // A send fails if the standby has disconnected.
-        let mut send = |frame| pieces(frame).all(|piece| sender.blocking_send(piece).is_ok());
+        let mut send =
+            |frame| pieces(frame, compressor.as_mut()).all(|piece| sender.blocking_send(piece).is_ok());
         if let Err(error) = feed.frames(feature_level, &mut send) {
             let _ = sender.blocking_send(Err(state_status(error.into())));
         }
@@ -177,10 +180,20 @@ fn announced_level(request: &Request<SiteBytes>) -> Result<u32, Status> {
     level.filter(|level| *level >= SITES).ok_or_else(malformed)
 }
 
-fn pieces(mut rest: Bytes) -> impl Iterator<Item = Piece> {
+fn pieces(mut rest: Bytes, mut compressor: Option<&mut Compressor>) -> impl Iterator<Item = Piece> {
     std::iter::from_fn(move || {
-        let bytes = rest.split_to(rest.len().min(PIECE_BYTES));
-        (!bytes.is_empty()).then_some(Ok(SiteBytes { bytes }))
+        if rest.is_empty() {
+            return None;
+        }
+        let raw = rest.split_to(rest.len().min(PIECE_BYTES));
+        let raw_bytes = raw.len();
+        let bytes = match &mut compressor {
+            Some(compressor) => compressor.pack(raw),
+            None => raw,
+        };
+        // A piece may begin within a value, so its first bytes cannot tell.
+        let is_compressed = bytes.len() < raw_bytes;
+        Some(Ok(SitePiece { bytes, is_compressed }))
     })
 }
 

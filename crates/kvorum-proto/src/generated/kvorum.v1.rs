@@ -4097,6 +4097,14 @@ pub struct SiteBytes {
     #[prost(bytes = "bytes", tag = "1")]
     pub bytes: ::prost::bytes::Bytes,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SitePiece {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub bytes: ::prost::bytes::Bytes,
+    /// Set only for a caller with the metadata `kvorum-reads-compressed`.
+    #[prost(bool, tag = "2")]
+    pub is_compressed: bool,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SiteStatusRequest {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -4516,7 +4524,7 @@ pub mod replication_client {
             &mut self,
             request: impl tonic::IntoRequest<super::SiteBytes>,
         ) -> std::result::Result<
-            tonic::Response<tonic::codec::Streaming<super::SiteBytes>>,
+            tonic::Response<tonic::codec::Streaming<super::SitePiece>>,
             tonic::Status,
         > {
             self.inner
@@ -4541,7 +4549,7 @@ pub mod replication_client {
             &mut self,
             request: impl tonic::IntoRequest<super::SiteBytes>,
         ) -> std::result::Result<
-            tonic::Response<tonic::codec::Streaming<super::SiteBytes>>,
+            tonic::Response<tonic::codec::Streaming<super::SitePiece>>,
             tonic::Status,
         > {
             self.inner

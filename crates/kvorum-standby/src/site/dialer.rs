@@ -14,8 +14,8 @@ use kvorum_client::proto::EtcdError;
 use kvorum_client::proto::v1::SiteStatus;
 use kvorum_client::words::{BAD_ENDPOINT, NOT_CONNECTED, SPEAKS_TLS};
 use kvorum_client::{Bytes, Client, Code, Error, Pieces};
-use kvorum_mvcc::floor;
 use kvorum_mvcc::site::{Call, Page, SiteInfo, Wish};
+use kvorum_mvcc::{decompress_frame, floor};
 use kvorum_options::standby::StandbyOptions;
 
 use super::copier::Remote;
@@ -362,7 +362,7 @@ impl Remote for Member {
         let receive = async {
             let mut pieces = self.pull(Some(wish.encode()), level).await?;
             let mut bytes = Vec::new();
-            while let Some(piece) = pieces.next().await? {
+            while let Some(piece) = next_piece(&mut pieces).await? {
                 bytes.extend_from_slice(&piece);
             }
             Page::decode(&bytes).ok_or_else(unreadable)
@@ -381,10 +381,23 @@ impl Remote for Member {
             .pull(None, level)
             .await
             .map_err(|error| self.trouble(&error))?;
-        while let Some(piece) = pieces.next().await.map_err(|error| self.trouble(&error))? {
+        while let Some(piece) = next_piece(&mut pieces)
+            .await
+            .map_err(|error| self.trouble(&error))?
+        {
             take(piece).await?;
         }
         Ok(())
+    }
+}
+
+/// The bytes of the next piece, as they were before any compression.
+async fn next_piece(pieces: &mut Pieces) -> Result<Option<Bytes>, Error> {
+    match pieces.next().await? {
+        Some(piece) if piece.is_compressed => {
+            decompress_frame(piece.bytes).map(Some).map_err(|_| unreadable())
+        }
+        piece => Ok(piece.map(|piece| piece.bytes)),
     }
 }
 
