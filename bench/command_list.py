@@ -1,9 +1,12 @@
-"""The rows of `bench/commands`: whole commands, each beside the command of etcdctl for the same job."""
+"""The rows of `bench/commands`: whole commands and HTTP requests, each beside etcd's for the same job."""
 
 import base64
+import contextlib
+import http.client
 import json
 import os
 import random
+import shutil
 import string
 import subprocess
 import time
@@ -18,47 +21,75 @@ SHORT_RUNS = 20
 FIRST_KEY = "app/team-0/service-0/item-0"
 # It sorts after all other keys, so only a complete list has it.
 LAST_KEY = "app/zone/last-item"
+# All keys that begin with `app/`.
+GATEWAY_RANGE = 'POST /v3/kv/range {"key":"YXBwLw==","range_end":"YXBwMA=="}'
+# The data directory that a restore creates.
+RESTORED = "restored"
+# Enough of a response for its last record.
+TAIL_BYTES = 1024
 
 
 @dataclass
 class Row:
-    # The arguments of kvorum.
+    # A command line, or an HTTP request with its method. The `etcdctl` and `etcdutl` here are those of kvorum.
     ours: str
-    # The arguments of etcdctl, if it can do the job.
+    # The same job with etcd, if it can do that.
     theirs: str | None
     # Text in kvorum's output that shows that the job is done.
     expected: str
     runs: int = 1
 
 
-def alike(arguments: str, expected: str, runs: int = 1) -> Row:
-    return Row(f"etcdctl {arguments}", arguments, expected, runs)
+@dataclass
+class System:
+    """A running member, and the programs that go with it, by the first word of their command lines."""
+
+    cluster: Cluster
+    programs: dict[str, list[str]]
+
+
+def kvorum_with(program: str, cluster: Cluster) -> System:
+    return System(cluster, {"kvorum": [program], "etcdctl": [program, "etcdctl"], "etcdutl": [program, "etcdutl"]})
+
+
+def alike(command: str, expected: str, runs: int = 1) -> Row:
+    return Row(command, command, expected, runs)
 
 
 def rows(keys: int) -> list[Row]:
-    """The commands for the records of `write_records`, in a file called `records`."""
+    """The commands for the records of `write_records`, after `save_snapshots`."""
     every_key = "get app/ --prefix"
-    history = f"watch --prefix app/ --since 1 --count {keys}"
+    their_list = f"etcdctl {every_key}"
+    their_save = "etcdctl snapshot save saved"
+    their_restore = f"etcdutl snapshot restore etcd.snapshot --data-dir {RESTORED}"
+    history = f"kvorum watch --prefix app/ --since 1 --count {keys}"
+    last_in_base64 = base64.b64encode(LAST_KEY.encode()).decode()
     return [
-        Row(f"get {FIRST_KEY}", f"get {FIRST_KEY}", '"id": 0', SHORT_RUNS),
-        Row("put one 1", "put one 1", "", SHORT_RUNS),
-        Row("lock one echo held", "lock one echo held", "held", SHORT_RUNS),
-        alike(f"get {FIRST_KEY}", '"id": 0', SHORT_RUNS),
-        alike(every_key, LAST_KEY),
-        alike(f"{every_key} --keys-only", LAST_KEY),
-        alike(f"{every_key} --hex", "".join(f"\\x{byte:02x}" for byte in LAST_KEY.encode())),
-        alike(f"{every_key} -w fields", LAST_KEY),
-        alike(f"{every_key} -w json", base64.b64encode(LAST_KEY.encode()).decode()),
-        Row(every_key, every_key, LAST_KEY),
-        Row(f"{every_key} -o json", f"{every_key} -w json", LAST_KEY),
-        Row("ls app/", f"{every_key} --keys-only", LAST_KEY),
-        Row("tree app/", f"{every_key} --keys-only", "last-item"),
-        Row("export", f"{every_key} -w json", LAST_KEY),
+        Row(f"kvorum get {FIRST_KEY}", f"etcdctl get {FIRST_KEY}", '"id": 0', SHORT_RUNS),
+        Row("kvorum put one 1", "etcdctl put one 1", "", SHORT_RUNS),
+        Row("kvorum lock one echo held", "etcdctl lock one echo held", "held", SHORT_RUNS),
+        alike(f"etcdctl get {FIRST_KEY}", '"id": 0', SHORT_RUNS),
+        alike(their_list, LAST_KEY),
+        alike(f"{their_list} --keys-only", LAST_KEY),
+        alike(f"{their_list} --hex", "".join(f"\\x{byte:02x}" for byte in LAST_KEY.encode())),
+        alike(f"{their_list} -w fields", LAST_KEY),
+        alike(f"{their_list} -w json", last_in_base64),
+        Row(f"kvorum {every_key}", their_list, LAST_KEY),
+        Row(f"kvorum {every_key} -o json", f"{their_list} -w json", LAST_KEY),
+        Row("kvorum ls app/", f"{their_list} --keys-only", LAST_KEY),
+        Row("kvorum tree app/", f"{their_list} --keys-only", "last-item"),
+        Row("kvorum export", f"{their_list} -w json", LAST_KEY),
+        alike(GATEWAY_RANGE, last_in_base64),
+        Row("GET /v1/watch?prefix=app/", GATEWAY_RANGE, LAST_KEY),
+        Row("kvorum snapshot save saved", their_save, "saved"),
+        alike(their_save, "Snapshot saved"),
+        Row(f"kvorum restore kvorum.snapshot --data-dir {RESTORED}", their_restore, f"{keys} keys"),
+        alike(their_restore, f"{keys} keys"),
         Row(history, None, LAST_KEY),
         Row(f"{history} -o json", None, LAST_KEY),
-        Row("diff app/ --since 1", None, LAST_KEY),
+        Row("kvorum diff app/ --since 1", None, LAST_KEY),
         # It comes last, because it lengthens the history.
-        Row("import records -o json", None, f'"records":{keys}'),
+        Row("kvorum import records -o json", None, f'"records":{keys}'),
     ]
 
 
@@ -73,34 +104,63 @@ def write_records(directory: str, keys: int, seed: int) -> None:
             print(json.dumps({"key": key, "value": value}), file=file)
 
 
-def run(program: str, arguments: str, cluster: Cluster, output: int = subprocess.DEVNULL) -> bytes:
+def save_snapshots(kvorum: System, source_of_etcds: System) -> None:
+    """Writes the files that the rows restore."""
+    run("kvorum snapshot save kvorum.snapshot", kvorum)
+    run("etcdctl snapshot save etcd.snapshot", source_of_etcds)
+
+
+def run(command: str, system: System, keeps_output: bool = False) -> bytes:
     """Runs a command in the directory above the cluster's. A timeout here would make Python poll for its end."""
+    cluster = system.cluster
+    name, *arguments = command.split()
+    if name in ("GET", "POST"):
+        return request(cluster, name, *arguments)
     environment = os.environ | {
         "KVORUM_ENDPOINTS": cluster.endpoints(),
         "ETCDCTL_ENDPOINTS": cluster.endpoints(),
         "ETCDCTL_COMMAND_TIMEOUT": f"{COMMAND_TIMEOUT}s",
     }
     ran = subprocess.run(
-        [program, *arguments.split()],
+        [*system.programs[name], *arguments],
         check=False,
         cwd=cluster.parent,
         env=environment,
         stdin=subprocess.DEVNULL,
-        stdout=output,
+        stdout=subprocess.PIPE if keeps_output else subprocess.DEVNULL,
         stderr=subprocess.PIPE,
     )
     if ran.returncode != 0:
-        fail(f"{arguments} on {cluster.name}: {ran.stderr.decode(errors='replace').strip()}")
-    return ran.stdout
+        fail(f"{command} on {cluster.name}: {ran.stderr.decode(errors='replace').strip()}")
+    return (ran.stdout or b"") + ran.stderr
 
 
-def check(row: Row, cluster: Cluster) -> None:
-    if row.expected.encode() not in run(cluster.program, row.ours, cluster, subprocess.PIPE):
-        fail(f"the output of `kvorum {row.ours}` lacks {row.expected}")
+def request(cluster: Cluster, method: str, path: str, body: str | None = None) -> bytes:
+    """Reads a response to its end, or a stream to the end of its first state. Returns only the last bytes."""
+    with contextlib.closing(http.client.HTTPConnection(cluster.client(0), timeout=COMMAND_TIMEOUT)) as connection:
+        connection.request(method, path, body)
+        response = connection.getresponse()
+        if response.status != http.HTTPStatus.OK:
+            fail(f"{path} on {cluster.name}: {response.read().decode(errors='replace')}")
+        tail = b""
+        while b"event: ready" not in tail and (piece := response.read1()):
+            tail = (tail + piece[-TAIL_BYTES:])[-TAIL_BYTES:]
+        return tail
 
 
-def milliseconds(program: str, arguments: str, cluster: Cluster, runs: int) -> float:
+def remove_restored(cluster: Cluster) -> None:
+    shutil.rmtree(f"{cluster.parent}/{RESTORED}", ignore_errors=True)
+
+
+def check(row: Row, kvorum: System) -> None:
+    remove_restored(kvorum.cluster)
+    if row.expected.encode() not in run(row.ours, kvorum, keeps_output=True):
+        fail(f"the output of `{row.ours}` lacks {row.expected}")
+
+
+def milliseconds(command: str, system: System, runs: int) -> float:
+    remove_restored(system.cluster)
     started = time.perf_counter()
     for _ in range(runs):
-        run(program, arguments, cluster)
+        run(command, system)
     return 1000 * (time.perf_counter() - started) / runs

@@ -124,8 +124,12 @@ def etcd_program(given: str | None) -> str:
         return shutil.which(given) or fail(f"--etcd: there is no program {given}")
     if not shutil.which("go"):
         fail("building etcd needs Go (https://go.dev/dl); install it, or give --etcd PATH")
-    program = f"{ROOT}/target/tools/bin/etcd-newest"
-    build = [f"{ROOT}/tools/go", "build", "-modfile=newest.mod", "-o", program, "./server"]
+    return build_newest_etcd("server", "etcd-newest")
+
+
+def build_newest_etcd(package: str, name: str) -> str:
+    program = f"{ROOT}/target/tools/bin/{name}"
+    build = [f"{ROOT}/tools/go", "build", "-modfile=newest.mod", "-o", program, f"./{package}"]
     subprocess.run(build, check=True, cwd=f"{ROOT}/tools/etcd-ref")
     return program
 
