@@ -14,6 +14,7 @@ use kvorum_runtime::ending::{End, Restart, ServeError};
 use kvorum_runtime::listeners::Listeners;
 use kvorum_runtime::member::availability::{self, Availability};
 use kvorum_runtime::member::{BuildRoutes, Member, drain};
+use kvorum_runtime::peers::placement::{one_thread, peer_threads};
 use kvorum_runtime::threads::{compactor, settings_log, standby};
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
@@ -101,7 +102,7 @@ fn run(
     let roster = discovery::configure(&mut options)?;
     options.validate().map_err(StartError::other)?;
     let workers = std::thread::available_parallelism().map_or(2, usize::from).min(8);
-    crate::descriptors::require_enough(&options, workers)?;
+    crate::descriptors::require_enough(&options, workers + peer_threads(&options))?;
     let jwt = match &options.auth_token {
         AuthToken::Simple => None,
         AuthToken::Jwt(jwt) => Some(Arc::new(Jwt::open(jwt).map_err(StartError::Other)?)),
@@ -197,14 +198,9 @@ fn run(
     result
 }
 
-/// The thread of the replica and its peer connections.
+/// The thread of the replica.
 pub(crate) fn replica_runtime() -> Result<Runtime, StartError> {
-    tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(1)
-        .thread_name("replica")
-        .enable_all()
-        .build()
-        .map_err(StartError::other)
+    one_thread("replica").map_err(StartError::other)
 }
 
 /// Closes the client ports in the way that the end of the member allows. Returns the result of its run.

@@ -2,6 +2,9 @@
 
 use crate::{Address, Key, MemberOptions, OptionsError, require};
 
+/// More threads than this would have no connections.
+const PEER_THREADS_MAX: usize = 64;
+
 /// The addresses of a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -15,6 +18,8 @@ pub struct NetworkOptions {
     pub listen_peer: Address,
     /// DNS search domain for initial members whose host name has no dot; empty for none.
     pub peer_domain: String,
+    /// Number of threads for the connections to peers. With 0, they share the replica's thread. `None`: chosen by the number of cores.
+    pub peer_threads: Option<usize>,
     /// URLs to advertise to clients; empty: made from `listen_client`, see [`MemberOptions::client_urls`].
     pub advertise_client: Vec<String>,
     /// The address to advertise to peers; `None`: see [`MemberOptions::peer_address`].
@@ -30,6 +35,7 @@ impl Default for NetworkOptions {
             listen_client_optional: Vec::new(),
             listen_peer: Address::new("127.0.0.1", 2380),
             peer_domain: String::new(),
+            peer_threads: None,
             advertise_client: Vec::new(),
             advertise_peer: None,
             host_whitelist: Vec::new(),
@@ -91,6 +97,9 @@ impl MemberOptions {
             format!("{listen_client} is empty; write host:port")
         })?;
         self.validate_plaintext()?;
+        require(self.network.peer_threads <= Some(PEER_THREADS_MAX), || {
+            format!("peer-threads must be at most {PEER_THREADS_MAX}")
+        })?;
         for (i, address) in self.network.listen_client.iter().enumerate() {
             for earlier in &self.network.listen_client[..i] {
                 require(!address.collides(earlier), || {

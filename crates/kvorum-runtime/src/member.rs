@@ -43,6 +43,7 @@ use crate::backup::RunningBackup;
 use crate::ending::{End, ServeError};
 use crate::listeners::ClientListener;
 use crate::peers::PeerNet;
+use crate::peers::placement::PeerThreads;
 use crate::peers::requests::PeerRequests;
 use crate::peers::service::{
     PeerService, {self as peer_service},
@@ -85,6 +86,8 @@ pub struct Member {
     peer_service: PeerService,
     /// The server of the peer port. `None` if peers share a port with clients.
     _peer_port: Option<HttpServer>,
+    /// The last field, so that these threads end after the replica and the peer port.
+    _peer_threads: PeerThreads,
 }
 
 impl Member {

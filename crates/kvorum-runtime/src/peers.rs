@@ -12,6 +12,9 @@
 //! cases to the replica:
 //! - There is no connection. The report lists the forwarded writes that were dropped.
 //! - A connection broke. The report names the last forwarded write that may have been sent.
+//!
+//! A lane may run on [another thread](placement) than the replica, which then goes on sending while a report is on its way. So a report
+//! says nothing about the writes that it does not name.
 
 pub(crate) mod bulletins;
 pub mod dial;
@@ -25,6 +28,7 @@ pub(crate) mod membership_check;
 mod message_metrics;
 pub(crate) mod outage_log;
 pub mod patience;
+pub mod placement;
 pub mod questions;
 pub(crate) mod rebuild;
 pub mod refusals;
@@ -50,6 +54,7 @@ use kvorum_proto::kvorum::v1::{
 use kvorum_raft::MessageBody;
 use kvorum_replica::peers::{Dialer, Hello, Links, REMOVED_PEER_GRACE, Rejection, are_same_addresses};
 use kvorum_replica::{Input, Lane, PeerBody, PeerMessage};
+use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::task::JoinHandle;
@@ -61,6 +66,7 @@ use self::handshake::encode;
 use self::history::OwnHistory;
 use self::incoming::IncomingStreams;
 use self::lanes::{Answers, Outbox, ResponseTimeout, run_lane};
+use self::placement::Senders;
 use self::questions::ask_all;
 use self::refusals::refusal;
 use crate::ending::OnEnd;
@@ -79,6 +85,15 @@ pub struct PeerNet {
     pub(super) shared: Arc<Shared>,
 }
 
+/// The member that the connections belong to.
+pub(crate) struct Owner {
+    pub(crate) replica: ReplicaHandle,
+    pub(crate) runtime: Handle,
+    pub(crate) notices: NoticeSender,
+    pub(crate) on_end: OnEnd,
+    pub(crate) metrics: Arc<Metrics>,
+}
+
 pub(super) struct Shared {
     pub(super) calls: Calls,
     /// Lock order: `links` before `peers`.
@@ -89,7 +104,9 @@ pub(super) struct Shared {
     incoming: IncomingStreams,
     pub(super) on_end: OnEnd,
     metrics: Arc<Metrics>,
-    pub(super) runtime: tokio::runtime::Handle,
+    /// The replica's thread.
+    pub(super) runtime: Handle,
+    senders: Senders,
     peers: RwLock<BTreeMap<u64, Peer>>,
 }
 
@@ -100,6 +117,8 @@ struct Peer {
     control: mpsc::Sender<PeerMessage>,
     bulk: mpsc::Sender<PeerMessage>,
     tasks: [JoinHandle<()>; 2],
+    /// Counts this peer as a user of the thread that runs its bulk lane.
+    _sender: Arc<Handle>,
 }
 
 impl Drop for Peer {
@@ -111,16 +130,21 @@ impl Drop for Peer {
 }
 
 impl PeerNet {
-    /// Starts without peers. [`Self::learn`] adds them. The connections run on the current runtime.
+    /// Starts without peers. [`Self::learn`] adds them.
     pub(crate) fn new(
         calls: Calls,
         links: Links,
         history: OwnHistory,
-        replica: ReplicaHandle,
-        notices: NoticeSender,
-        on_end: OnEnd,
-        metrics: Arc<Metrics>,
+        senders: Senders,
+        owner: Owner,
     ) -> Self {
+        let Owner {
+            replica,
+            runtime,
+            notices,
+            on_end,
+            metrics,
+        } = owner;
         let inbox: InputSender = Arc::new(move |input| notices(Notice::Input(input)));
         let shared = Arc::new(Shared {
             calls,
@@ -131,7 +155,8 @@ impl PeerNet {
             incoming: IncomingStreams::default(),
             on_end,
             metrics,
-            runtime: tokio::runtime::Handle::current(),
+            runtime,
+            senders,
             peers: RwLock::default(),
         });
         PeerNet { shared }
@@ -411,7 +436,7 @@ impl PeerNet {
     fn start(&self, id: u64, addresses: Vec<String>) -> Peer {
         let answers = Arc::new(Answers::default());
         let peer_metrics = self.shared.metrics.peers.of(id);
-        let lane = |lane: Lane| {
+        let lane = |lane: Lane, thread: &Handle| {
             let (sender, receiver) = mpsc::channel(LANE_MESSAGES_MAX);
             let timeout = ResponseTimeout {
                 patience: patience::Patience::new(self.shared.calls.timeouts.append),
@@ -427,10 +452,12 @@ impl PeerNet {
             };
             let dialer = Dialer::new(addresses.clone());
             let run = run_lane(self.shared.clone(), dialer, lane, outbox, timeout);
-            (sender, self.shared.runtime.spawn(run))
+            (sender, thread.spawn(run))
         };
-        let (control, control_task) = lane(Lane::Control);
-        let (bulk, bulk_task) = lane(Lane::Bulk);
+        // Small messages cost less to send than to pass to another thread.
+        let (control, control_task) = lane(Lane::Control, &self.shared.runtime);
+        let sender = self.shared.senders.assign();
+        let (bulk, bulk_task) = lane(Lane::Bulk, &sender);
         Peer {
             addresses,
             peer_metrics,
@@ -438,6 +465,7 @@ impl PeerNet {
             control,
             bulk,
             tasks: [control_task, bulk_task],
+            _sender: sender,
         }
     }
 }

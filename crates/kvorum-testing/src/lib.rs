@@ -91,6 +91,7 @@ impl Member {
         options.data_dir = directory.path().join("data");
         options.network.listen_client = vec![address.clone()];
         options.network.listen_peer = address.clone();
+        options.network.peer_threads = Some(0);
         options.serving.drain_timeout = DRAIN_TIMEOUT;
         options.auth.bcrypt_cost = BCRYPT_COST_MIN;
         let (stop, stopped) = oneshot::channel();

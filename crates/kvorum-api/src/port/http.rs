@@ -254,18 +254,19 @@ impl HttpServer {
         HttpServer::start_workers(boxed(listeners), limits, hosts.collect(), phase)
     }
 
-    /// Like [`HttpServer::start`], but runs a single worker as a task on `runtime`. On a single-threaded runtime, the
+    /// Like [`HttpServer::start`], but runs one worker as a task on each of `runtimes`. On a single-threaded runtime, the
     /// worker can pass requests to the runtime's other tasks without a thread switch.
     ///
     /// # Errors
     /// As [`HttpServer::start`].
     pub fn start_on(
-        runtime: Handle,
+        runtimes: Vec<Handle>,
         listeners: Vec<(impl Into<Socket>, impl Serve)>,
         limits: HttpLimits,
     ) -> io::Result<HttpServer> {
         let phase = watch::Sender::new(Phase::Serving);
-        HttpServer::start_workers(boxed(listeners), limits, vec![Host::Task(runtime)], phase)
+        let hosts = runtimes.into_iter().map(Host::Task);
+        HttpServer::start_workers(boxed(listeners), limits, hosts.collect(), phase)
     }
 
     fn start_workers(

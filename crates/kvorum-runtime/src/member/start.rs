@@ -51,12 +51,13 @@ use crate::member::shutdown::Ending;
 use crate::peers::dial::{Calls, PINGS};
 use crate::peers::handshake::own_hello;
 use crate::peers::history::OwnHistory;
+use crate::peers::placement::{PeerThreads, Placement, peer_threads};
 use crate::peers::rebuild::Rebuilder;
 use crate::peers::service::{
     DrainSignal, PeerService, {self as peer_service},
 };
 use crate::peers::snapshots::{Built, Outgoing, SnapshotReceiver, SnapshotSender, Stage};
-use crate::peers::{PeerNet, WINDOW_BYTES};
+use crate::peers::{Owner, PeerNet, WINDOW_BYTES};
 use crate::threads::delays::Delays;
 use crate::threads::leadership::Leadership;
 use crate::threads::replica::Outlets;
@@ -289,6 +290,7 @@ struct Network {
     phase: watch::Sender<Phase>,
     peer_service: PeerService,
     peer_port: Option<HttpServer>,
+    threads: PeerThreads,
 }
 
 impl Network {
@@ -327,17 +329,17 @@ impl Network {
         );
         let cluster = recovered.assembly.replica.cluster_with_leaving();
         let history = OwnHistory::new(apply.machine().reader(), handle.status().commit, options.clone());
-        let context = runtime.enter();
-        let net = PeerNet::new(
-            peers.calls,
-            links,
-            history,
-            handle.clone(),
-            notices.clone(),
-            Arc::new(move |end| ending.report(end)),
-            metrics.clone(),
-        );
-        drop(context);
+        let threads = PeerThreads::start(peer_threads(options))
+            .map_err(|error| StartError::Other(format!("cannot start the threads for peers: {error}")))?;
+        let Placement { receivers, senders } = threads.placement(runtime);
+        let owner = Owner {
+            replica: handle.clone(),
+            runtime: runtime.clone(),
+            notices: notices.clone(),
+            on_end: Arc::new(move |end| ending.report(end)),
+            metrics: metrics.clone(),
+        };
+        let net = PeerNet::new(peers.calls, links, history, senders, owner);
         net.watch_leader(&options.data_dir);
         let _ = net.learn(&cluster);
         let (built, stage) = (Built::default(), Stage::default());
@@ -394,7 +396,7 @@ impl Network {
         };
         let routes = (peers.add_services)(peer_service::routes(&peer_service));
         let peer_port = (!peers.sockets.is_empty())
-            .then(|| open_peer_port(runtime.clone(), peers.sockets, routes))
+            .then(|| open_peer_port(receivers, peers.sockets, routes))
             .transpose()?;
 
         Ok(Network {
@@ -407,6 +409,7 @@ impl Network {
             phase,
             peer_service,
             peer_port,
+            threads,
         })
     }
 }
@@ -491,6 +494,7 @@ fn run_threads(
         phase: network.phase,
         peer_service: network.peer_service,
         _peer_port: network.peer_port,
+        _peer_threads: network.threads,
     })
 }
 
@@ -585,7 +589,7 @@ fn publisher(
 }
 
 fn open_peer_port(
-    runtime: tokio::runtime::Handle,
+    runtimes: Vec<Handle>,
     listeners: Vec<Socket>,
     routes: RoutesBuilder,
 ) -> Result<HttpServer, ServeError> {
@@ -606,6 +610,6 @@ fn open_peer_port(
         ..HttpLimits::default()
     };
     let listeners = listeners.into_iter().map(|listener| (listener, routes.clone()));
-    HttpServer::start_on(runtime, listeners.collect(), limits)
+    HttpServer::start_on(runtimes, listeners.collect(), limits)
         .map_err(|error| ServeError::Listen(format!("cannot start the peer port's threads: {error}")))
 }

@@ -73,6 +73,8 @@ impl Outbox {
 impl Drop for Outbox {
     /// Reports unsent writes to the replica. Runs when the peer is removed, its address changes, or this member stops.
     fn drop(&mut self) {
+        // Otherwise a message that another thread queues after the report would vanish without one.
+        self.messages.close();
         self.report_unreachable(None);
     }
 }

@@ -1,7 +1,7 @@
 //! Feeds inputs into the replica's event loop and executes its effects.
 //!
-//! The loop runs on the same thread as the peer connections, so messages pass between the Raft core and a socket
-//! without a context switch. The log and the store have their own threads, so a slow disk does not delay heartbeats.
+//! The loop shares its thread with [some or all](crate::peers::placement) of the peer connections, whose messages then need no
+//! context switch. The log and the store have their own threads, so a slow disk does not delay heartbeats.
 
 use std::future::poll_fn;
 use std::sync::Arc;

@@ -9,6 +9,8 @@ use crate::program::{Ran, command, eventually};
 async fn run_in(dir: &Path, line: &str) -> Ran {
     let mut command = command(line.split(' '));
     command.current_dir(dir).env("XDG_CONFIG_HOME", dir);
+    // Commands would name the environment as a source of the member's settings.
+    command.env_remove("KVORUM_PEER_THREADS");
     Ran::of(command).await
 }
 

@@ -2,7 +2,8 @@
 //! where operating system, sockets and files are not simulated.
 //!
 //! `KVORUM_TEST_BINARY` names another program to test than the one that Cargo built, a release build for
-//! instance; `KVORUM_TEST_SEED` draws other members to kill. At most six clusters run at once.
+//! instance; `KVORUM_TEST_SEED` draws other members to kill; `KVORUM_TEST_PEER_THREADS` gives each member so many
+//! `--peer-threads`. At most six clusters run at once.
 
 #![allow(clippy::disallowed_methods, reason = "real processes, files and sockets")]
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
@@ -55,6 +56,7 @@ mod moving;
 mod old_disks;
 mod one_member;
 mod output;
+mod peer_threads;
 mod peer_tls;
 mod place;
 mod poison;

@@ -43,6 +43,9 @@ pub fn clean(command: &mut Command) {
             command.env_remove(&name);
         }
     }
+    if let Some(threads) = std::env::var_os("KVORUM_TEST_PEER_THREADS") {
+        command.env("KVORUM_PEER_THREADS", threads);
+    }
 }
 
 /// What a command left behind.

@@ -37,7 +37,7 @@ fn server(connections_max: usize, idle_min: Duration) -> HttpServer {
         header_timeout: 10 * PATIENCE,
         ..HttpLimits::default()
     };
-    HttpServer::start_on(Handle::current(), vec![(socket, service)], limits).unwrap()
+    HttpServer::start_on(vec![Handle::current()], vec![(socket, service)], limits).unwrap()
 }
 
 async fn connect(address: SocketAddr) -> TlsStream<TcpStream> {

@@ -366,6 +366,7 @@ pub(super) const GROUPS: &[(&str, &[&str])] = &[
             "advertise-peer",
             "listen-client-optional",
             "peer-domain",
+            "peer-threads",
             "cors",
             "host-whitelist",
         ],
@@ -777,6 +778,16 @@ pub(super) static TABLE: &[Setting] = &[
         "DOMAIN",
         "Domain of the initial members: a host name without a dot, such as node-1, is also looked up as node-1.DOMAIN",
         serve.network.peer_domain
+    ),
+    setting!(
+        "peer-threads",
+        "auto|N",
+        Text,
+        "Threads for the connections to other members; with 0, they share the thread of Raft. `auto` is 8 on a machine with \
+         at least 8 cores, and otherwise 0",
+        serve.network.peer_threads,
+        |threads: &Option<usize>| threads.map_or("auto".to_owned(), |threads| threads.to_string()),
+        |text: &str| (text != "auto").then(|| number(text)).transpose()
     ),
     list!(
         "unnamed-founders",
