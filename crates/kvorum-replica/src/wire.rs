@@ -191,7 +191,13 @@ impl PeerMessage {
 
     /// Its bytes.
     pub fn encode(&self) -> Bytes {
-        let mut out = Vec::with_capacity(self.size_hint());
+        self.encode_behind(0).into()
+    }
+
+    /// Its bytes behind `room` zeros, which the caller can replace by a header without a copy of the message.
+    pub fn encode_behind(&self, room: usize) -> Vec<u8> {
+        let mut out = Vec::with_capacity(room + self.size_hint());
+        out.resize(room, 0);
         let kind = match &self.body {
             PeerBody::Raft(_) => RAFT,
             PeerBody::Forward { .. } => FORWARD,
@@ -252,7 +258,7 @@ impl PeerMessage {
                 body.put(&mut out);
             }
         }
-        out.into()
+        out
     }
 
     /// The message that `bytes` hold. Commands and entries share their buffer.

@@ -19,6 +19,7 @@
 pub(crate) mod bulletins;
 pub mod dial;
 pub mod discovery;
+pub mod frames;
 pub mod handshake;
 pub mod history;
 mod incoming;

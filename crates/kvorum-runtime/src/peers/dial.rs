@@ -21,12 +21,12 @@ use kvorum_tls::{ClientOptions, Connector, HTTP_2, PeerTls, Pings, Refused, dns,
 use prost::Message;
 use rustls::ClientConfig;
 use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Response, Status, Streaming};
 
 pub(crate) use self::plaintext_peers::PlaintextPeers;
-use crate::peers::handshake::{decode, encode};
+use crate::peers::frames::{self, EncodedFrame, FRAME_BYTES_MAX};
+use crate::peers::handshake::decode;
 
 /// How long to wait for one round trip: the TCP handshake, or the response to a question on an open connection.
 pub(crate) const ROUND_TRIP_TIMEOUT: Duration = Duration::from_micros(PATIENCE);
@@ -39,8 +39,6 @@ pub(crate) const PINGS: Pings = Pings {
 };
 /// How long [`await_names`] waits. A dead name server costs 5 s for each search domain.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(25);
-/// Maximum size of a gRPC message between members. Only an append with one very large entry approaches this limit.
-pub const FRAME_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Size of the flow-control windows of an HTTP/2 connection between members, in bytes.
 pub(crate) const WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 
@@ -225,9 +223,9 @@ impl Calls {
     /// Exchanges Hellos with a peer on a short-lived stream, and returns the peer's Hello. A joining member sends
     /// `hello.member == 0` and finds its assigned ID in the response's `to` field.
     pub async fn ask(&self, address: &str, hello: Hello) -> Result<Hello, Status> {
-        let mut client = self.connect(address).await?;
+        let channel = self.channel(address).await?;
         let (frames, receiver) = mpsc::channel(1);
-        let greeting = greet(&mut client, hello, Lane::Control, &frames, receiver);
+        let greeting = greet(channel, hello, Lane::Control, &frames, receiver);
         let (hello, _) = reply_within(ROUND_TRIP_TIMEOUT, greeting).await?;
         Ok(hello)
     }
@@ -341,25 +339,17 @@ fn cause(error: &(dyn Error + 'static)) -> String {
 }
 
 /// Sends a Hello and waits for the peer's Hello. The caller limits the time.
-pub(crate) async fn greet(
-    client: &mut PeerClient<Channel>,
+pub(super) async fn greet(
+    channel: Channel,
     hello: Hello,
     lane: Lane,
-    frames: &mpsc::Sender<Frame>,
-    receiver: mpsc::Receiver<Frame>,
+    sender: &mpsc::Sender<EncodedFrame>,
+    receiver: mpsc::Receiver<EncodedFrame>,
 ) -> Result<(Hello, Streaming<Frame>), Status> {
-    let first = Frame {
-        hello: Some(encode(hello)),
-        ..Frame::default()
-    };
-    frames.try_send(first).expect("a new channel has room");
-    let requests = ReceiverStream::new(receiver);
+    let first = EncodedFrame::hello(hello);
+    sender.try_send(first).expect("a new channel has room");
     let exchange = async {
-        let mut answers = match lane {
-            Lane::Control => client.votes(requests).await?,
-            Lane::Bulk => client.appends(requests).await?,
-        }
-        .into_inner();
+        let mut answers = frames::stream(channel, lane, receiver).await?;
         let hello = answers.message().await?.and_then(|frame| frame.hello);
         let hello = hello
             .ok_or_else(|| Status::failed_precondition("the peer's response does not start with a Hello"))?;

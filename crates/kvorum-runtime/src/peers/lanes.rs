@@ -18,7 +18,8 @@ use tokio::task::JoinSet;
 use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
-use crate::peers::dial::{PINGS, ROUND_TRIP_TIMEOUT, client_on, greet, no_reply, was_refused};
+use crate::peers::dial::{PINGS, ROUND_TRIP_TIMEOUT, greet, no_reply, was_refused};
+use crate::peers::frames::EncodedFrame;
 use crate::peers::history::Compared;
 use crate::peers::patience::Patience;
 use crate::peers::{Shared, note_unsent};
@@ -155,7 +156,7 @@ impl Drop for Open {
 
 /// An open stream to a peer. `frames` sends to the peer. `answers` is read only to detect a closed connection.
 struct Opened {
-    frames: mpsc::Sender<Frame>,
+    frames: mpsc::Sender<EncodedFrame>,
     answers: Streaming<Frame>,
     /// The connection, if histories are to be compared on it while it is open.
     to_compare: Option<Channel>,
@@ -169,10 +170,9 @@ async fn open(shared: &Arc<Shared>, id: u64, address: &str, lane: Lane) -> Resul
         .await?;
     let compared = shared.compare(channel.clone()).await?;
     let to_compare = (lane == Lane::Control && compared == Compared::Alike).then(|| channel.clone());
-    let mut client = client_on(channel);
     let (frames, receiver) = mpsc::channel(FRAMES_MAX);
     let hello = shared.links().hello(id);
-    let (hello, answers) = greet(&mut client, hello, lane, &frames, receiver).await?;
+    let (hello, answers) = greet(channel, hello, lane, &frames, receiver).await?;
     shared.note_opened(id, address, &hello)?;
     Ok(Opened {
         frames,
@@ -309,9 +309,9 @@ async fn pump(mut stream: Opened, outbox: &mut Outbox, timeout: &ResponseTimeout
                 let message = message?;
                 outbox.handed = message.forward().unwrap_or(outbox.handed);
                 unanswered.sent(timeout.after(&message));
-                let payload = message.encode();
-                outbox.peer_metrics.sent_bytes.add(payload.len() as u64);
-                place.send(Frame { payload, ..Frame::default() });
+                let frame = EncodedFrame::message(&message);
+                outbox.peer_metrics.sent_bytes.add(frame.payload_bytes as u64);
+                place.send(frame);
             }
         }
     }

@@ -31,7 +31,7 @@ use tokio_stream::Stream;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::peers::dial::FRAME_BYTES_MAX;
+use crate::peers::frames::FRAME_BYTES_MAX;
 use crate::peers::handshake::{decode, encode};
 use crate::peers::message_metrics::note_message;
 use crate::peers::snapshots::{SnapshotReceiver, SnapshotSender};
