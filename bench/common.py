@@ -115,6 +115,28 @@ class SlowDisks(Kvorum):
         return with_slow_fsync(super().command(n), 10_000)
 
 
+class Secured(Kvorum):
+    """A cluster with mTLS."""
+
+    def prepare(self) -> None:
+        super().prepare()
+        self.certify("member", "node")
+        self.certify("client", "root")
+        self.probe_ports = free_ports(self.size)
+
+    def probe_port(self, n: int) -> int:
+        return self.probe_ports[n]
+
+    def command(self, n: int) -> list[str]:
+        files = {"cert-file": "node.crt", "key-file": "node.key", "trusted-ca-file": "ca.crt"}
+        tls = [f"--{port}{flag}={self.directory}/certs/{files[flag]}" for port in ("", "peer-") for flag in files]
+        return [*super().command(n), *tls, f"--listen-metrics=127.0.0.1:{self.probe_port(n)}"]
+
+    def identity(self) -> str:
+        certs = f"{self.directory}/certs"
+        return f"--cacert={certs}/ca.crt --cert={certs}/root.crt --key={certs}/root.key"
+
+
 def first_line(command: list[str]) -> str:
     return subprocess.run(command, capture_output=True, text=True, timeout=10, check=True).stdout.splitlines()[0]
 
