@@ -1,10 +1,15 @@
 """Eight clients run the guide's counter while members are killed."""
 
 import itertools
+import os
 
+import pytest
 from guide import wait_for
 
 CLIENTS = 8
+SCALE = int(os.environ.get("KVORUM_TEST_SCALE", "1"))
+# The total and the kills of the short round, and of the long one.
+ROUNDS = [(200, 2), pytest.param(1000 * SCALE, 2 + SCALE, marks=pytest.mark.full)]
 
 
 def count_under_kills(programs, url, cluster, leader, total, kills):

@@ -16,7 +16,7 @@ from generated.api.keys import commit_transaction, get_key, put_key
 from generated.api.leases import grant_lease
 from generated.api.locks import release_lock, take_lock
 from generated.api.login import log_in
-from generated.models import Condition, FailureCode, Lock, Login, Operation, Put, Transaction, Written
+from generated.models import Committed, Condition, FailureCode, Lock, Login, Operation, Put, Transaction, Written
 from generated.types import File
 
 url = sys.argv[1]
@@ -41,7 +41,7 @@ assert take_lock.sync("app/lock", client=client, lease=second).code == FailureCo
 fenced = Transaction(
     if_=[Condition(key=lock.key, create_revision=lock.token)], then=[Operation(put=Put(key="app/a", value="b"))]
 )
-assert isinstance(commit_transaction.sync(client=client, body=fenced), Written)
+assert isinstance(commit_transaction.sync(client=client, body=fenced), Committed)
 release_lock.sync("app/lock", client=client, lease=first)
 assert take_lock.sync("app/lock", client=client, lease=second, wait="10s").token > lock.token
 assert commit_transaction.sync(client=client, body=fenced).code == FailureCode.CONDITION_FAILED

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import httpx
 import pytest
-from counting import count_under_kills
+from counting import ROUNDS, count_under_kills
 from guide import BLOCKS, EXPORTS, PAGE, wait_for
 from nginx import shipped_balancer
 from outages import killed
@@ -169,7 +169,7 @@ def test_nginx_repeats_only_what_is_safe(cluster, proxy, http, method, keyed, st
         assert {send(number) for number in range(cluster.size)} == statuses
 
 
-@pytest.mark.parametrize(("total", "kills"), [(200, 2), pytest.param(10_000, 12, marks=pytest.mark.full)])
+@pytest.mark.parametrize(("total", "kills"), ROUNDS)
 def test_count_is_exact_behind_shipped_nginx(cluster, programs, proxy, total, kills):
     count_under_kills(programs, proxy, cluster, cluster.settled_leader, total, kills)
     assert cluster.kvorum("get shop/orders") == str(total)

@@ -5,7 +5,7 @@ import json
 import os
 
 import pytest
-from counting import count_under_kills
+from counting import ROUNDS, count_under_kills
 from guide import wait_for
 from members import Kvorum
 from nginx import bare_balancer
@@ -88,7 +88,7 @@ def test_registration_returns_after_its_key_or_lease_is_gone(member, programs):
     assert registration()["lease"] != lease
 
 
-@pytest.mark.parametrize(("total", "kills"), [(200, 2), pytest.param(10_000, 12, marks=pytest.mark.full)])
+@pytest.mark.parametrize(("total", "kills"), ROUNDS)
 def test_count_is_exact_behind_bare_proxy_pass(tmp_path, programs, total, kills):
     with Kvorum(os.environ["KVORUM"], str(tmp_path)) as cluster:
         addresses = cluster.endpoints().split(",")
