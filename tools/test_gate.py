@@ -61,11 +61,17 @@ class Gate(unittest.TestCase):
 
     def test_release_resumes_with_the_step_that_failed(self) -> None:
         first = self.steps("release", 1, FAILING="moving")
-        second = self.steps("release", 1, FAILING="distant")
+        second = self.steps("release", 1, FAILING="quota")
         self.assertEqual(first & second, PREPARATIONS | {"moving"})
-        self.assertEqual(self.steps("release", 0), PREPARATIONS | {"distant", "slow"})
+        self.assertEqual(self.steps("release", 0), PREPARATIONS | {"quota"})
         self.assertRegex(self.output, r"\ntests .* passed in an earlier run")
         self.assertIn("tests", self.steps("", 0))
+
+    def test_release_runs_every_step(self) -> None:
+        self.steps("--help", 0)
+        offered = set(self.output.partition("steps:")[2].split())
+        # `fast` is a part of `tests`, and `dependencies` does not record its name.
+        self.assertEqual(offered - self.steps("release", 0), {"fast", "dependencies"})
 
     def test_step_counts_only_for_its_commit_and_its_settings(self) -> None:
         self.steps("release format", 0, KVORUM_TEST_SCALE="1")
