@@ -12,12 +12,15 @@ use super::control::{Control, Worker, retry_after};
 use super::fault::{Fault, caught};
 use super::shape::Sealed;
 use super::syncs::both;
+use super::table::Volume;
 use super::tables::Zone;
 use super::values::{self, Pointer};
-use super::{Shared, Writer, lock};
+use super::{Shared, TABLE_BYTES_MAX, Writer, lock};
 
 /// A compaction waits for its flush at most as long as a memtable takes to fill at this rate: four seconds by default.
 const EARLY_FLUSH_BYTES_PER_MS: u64 = 4 << 10;
+/// A store that is being loaded writes a memtable in about so many parts at once.
+const PARTS_MAX: u64 = 4;
 
 pub(super) struct Flusher {
     shared: Arc<Shared>,
@@ -113,10 +116,12 @@ impl Shared {
             return Ok(());
         };
         // Every view that reads the tables sees all of these batches, so only the newest write of each key matters.
-        let edit = self.write_zones(
-            memtable.newest().peekable(),
-            values::file::Writer::new(self.home.values(), &self.value_file_ids),
-        )?;
+        let entries = memtable.newest().peekable();
+        let values = values::file::Writer::new(self.home.values(), &self.value_file_ids);
+        let edit = match self.is_loading.load(Ordering::Relaxed) {
+            true => self.write_parts(entries, values, TABLE_BYTES_MAX.max(memtable.size() / PARTS_MAX))?,
+            false => self.write_zones(entries, values)?,
+        };
 
         let mut control = lock(&self.control);
         control.turnover.value_bytes += edit
@@ -146,28 +151,64 @@ impl Shared {
         mut entries: Peekable<impl Iterator<Item = InternalValue> + Send>,
         mut values: values::file::Writer<'_>,
     ) -> Result<Edit, Fault> {
-        let zone_of = |entry: &InternalValue| Zone::of(&entry.key.user_key);
         let Some(zone) = entries.peek().map(zone_of) else {
             return Ok(Edit {
                 added_values: values.finish()?,
                 ..Edit::default()
             });
         };
-        let apart_bytes_min = self.apart_bytes_min.load(Ordering::Relaxed);
         let mut tables = self.table_writer();
-        while let Some(mut entry) = entries.next_if(|entry| zone_of(entry) == zone) {
-            if entry.value.len() >= apart_bytes_min || Pointer::decode(&entry.value).is_some() {
-                let number = self.next_value.fetch_add(1, Ordering::Relaxed);
-                let pointer = values.write(number, &entry.value, self.options.compress);
-                entry.value = pointer
-                    .map_err(|error| Fault::io("writing a value file", &error))?
-                    .into();
-            }
-            tables.write(entry)?;
+        while let Some(entry) = entries.next_if(|entry| zone_of(entry) == zone) {
+            tables.write(self.set_value_apart(entry, &mut values)?)?;
         }
         let (first, mut edit) = both(|| tables.finish(), || self.write_zones(entries, values))?;
         edit.flushed.splice(..0, first);
         Ok(edit)
+    }
+
+    /// Like [`Self::write_zones`], but each `part_bytes` of entries get a thread and tables of their own. That takes several cores and
+    /// much of the disk, so it is only for a store that serves nobody yet.
+    fn write_parts(
+        &self,
+        mut entries: Peekable<impl Iterator<Item = InternalValue> + Send>,
+        mut values: values::file::Writer<'_>,
+        part_bytes: u64,
+    ) -> Result<Edit, Fault> {
+        let Some(zone) = entries.peek().map(zone_of) else {
+            return self.write_zones(entries, values);
+        };
+        let (mut part, mut bytes) = (Vec::new(), 0);
+        while let Some(entry) = entries.next_if(|entry| bytes < part_bytes && zone_of(entry) == zone) {
+            let entry = self.set_value_apart(entry, &mut values)?;
+            bytes += Volume::of(&entry).raw_bytes;
+            part.push(entry);
+        }
+        let write_part = || {
+            let mut tables = self.table_writer();
+            part.into_iter().try_for_each(|entry| tables.write(entry))?;
+            tables.finish()
+        };
+        let (first, mut edit) = both(write_part, || self.write_parts(entries, values, part_bytes))?;
+        edit.flushed.splice(..0, first);
+        Ok(edit)
+    }
+
+    /// Moves a large value to a value file, and returns its entry with a pointer.
+    #[inline]
+    fn set_value_apart(
+        &self,
+        mut entry: InternalValue,
+        values: &mut values::file::Writer<'_>,
+    ) -> Result<InternalValue, Fault> {
+        let apart_bytes_min = self.apart_bytes_min.load(Ordering::Relaxed);
+        if entry.value.len() >= apart_bytes_min || Pointer::decode(&entry.value).is_some() {
+            let number = self.next_value.fetch_add(1, Ordering::Relaxed);
+            let pointer = values.write(number, &entry.value, self.options.compress);
+            entry.value = pointer
+                .map_err(|error| Fault::io("writing a value file", &error))?
+                .into();
+        }
+        Ok(entry)
     }
 
     /// Tells all threads that a memtable is durable.
@@ -183,4 +224,8 @@ impl Shared {
             control.schedule.durable = sealed.notice;
         });
     }
+}
+
+fn zone_of(entry: &InternalValue) -> Zone {
+    Zone::of(&entry.key.user_key)
 }

@@ -7,6 +7,7 @@
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use super::fault::Fault;
 use super::host::System;
@@ -81,6 +82,7 @@ impl Installer {
             .into_iter()
             .fold(current.generation, u64::max);
         let store = fresh_generation(dir, options, newest + 1)?;
+        store.shared.is_loading.store(true, Ordering::Relaxed);
         Ok(Self { store })
     }
 
@@ -119,6 +121,7 @@ impl LsmStore {
 
     /// Writes the `CURRENT` that names this store, which is flushed.
     pub(super) fn switch_to(&self, record: InstallRecord) -> Result<(), StoreError> {
+        self.shared.is_loading.store(false, Ordering::Relaxed);
         let home = &self.shared.home;
         home.anchor.check()?;
         let marker = home.path().join(layout::UNFINISHED);

@@ -194,6 +194,8 @@ struct Shared {
     /// Signals each change of `control`.
     changed: Condvar,
     is_closing: AtomicBool,
+    /// Set while an [`Installer`] fills the store.
+    is_loading: AtomicBool,
     /// Set from the feature level [`HISTORY_EXPIRES`] on.
     expires_history: AtomicBool,
     table_dir: TableDir,
@@ -333,6 +335,7 @@ impl LsmStore {
             control: Mutex::new(control),
             changed: Condvar::new(),
             is_closing: false.into(),
+            is_loading: false.into(),
             expires_history: found.has_segments.into(),
             table_dir,
             next_rank: next_rank.into(),

@@ -89,6 +89,29 @@ fn an_installed_snapshot_replaces_the_store_and_old_views_stay() {
 }
 
 #[test]
+fn a_memtable_that_is_written_in_parts_becomes_one_run() {
+    let dir = tempfile::tempdir().unwrap();
+    drop(LsmStore::create(dir.path(), Options::default()).unwrap());
+    let installer = Installer::begin(dir.path(), Options::default()).unwrap();
+    installer.store().allow_level(crate::lsm::HISTORY_EXPIRES);
+    // Each hundredth value goes to a value file.
+    let value = |n: u64| Bytes::from(vec![n as u8; if n.is_multiple_of(100) { 3000 } else { 1500 }]);
+    let records: Vec<_> = (0..7_000).map(|n| (key(n), value(n))).collect();
+    load(&installer, &records, 9);
+    drop(installer.commit(InstallRecord { index: 9, term: 1 }).unwrap());
+
+    let store = LsmStore::open(dir.path(), Options::default()).unwrap();
+    let tables = store.shared.tables();
+    let parts = tables
+        .all()
+        .iter()
+        .filter(|table| table.file.first_key().starts_with(b"d/"));
+    let ranks: Vec<u64> = parts.map(|table| table.place.rank).collect();
+    assert_eq!(ranks, [ranks[0]; 3]);
+    assert!(all(&store).unwrap() == records.into_iter().collect());
+}
+
+#[test]
 fn an_installation_that_is_given_up_leaves_the_store_alone() {
     let dir = tempfile::tempdir().unwrap();
     let store = LsmStore::create(dir.path(), small()).unwrap();
