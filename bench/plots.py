@@ -101,12 +101,14 @@ def image_of(plot: Plot, report: str) -> str | None:
 
 
 def with_plot(document: str, part: str, report: str) -> str:
-    """Writes the plot of `part`, if it has one, to `images` beside the document. Returns the report with its image."""
+    """Writes the plot of `part`, if it has one, to a folder `images`. Returns the report with its image."""
     plot = PLOTS.get(part)
     if not plot or not (image := image_of(plot, report)):
         return report
 
-    directory = Path(document).parent / "images"
+    # The manual has one folder for all its images. Any other document gets one beside it.
+    folder = "../images" if Path(document).parent.name == "reference" else "images"
+    directory = Path(document).parent / folder
     directory.mkdir(exist_ok=True)
     (directory / plot.file).write_text(image, encoding="utf-8")
-    return f"![{plot.title}: kvorum and etcd, from the table below](images/{plot.file})\n\n{report}"
+    return f"![{plot.title}: kvorum and etcd, from the table below]({folder}/{plot.file})\n\n{report}"
