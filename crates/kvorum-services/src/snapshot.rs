@@ -3,7 +3,8 @@
 //!
 //! The format is etcd's (`kvorum-etcd-files`), or kvorum's own (`docs/internals/design/snapshot-format.md`) with the same frames as a snapshot
 //! sent between members. Either is generated in two passes over one view of the store. The first computes the length, and the
-//! second sends the bytes. kvorum's own client needs no length, and so spares its format the first pass. Only a few messages are in memory at a time, even if the client reads slowly.
+//! second sends the bytes. kvorum's own client needs no length, and so spares its format the first pass.
+//! Only a few messages are in memory at a time, even if the client reads slowly.
 
 use std::io::{self, Write};
 use std::panic::resume_unwind;
