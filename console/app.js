@@ -4,11 +4,12 @@ import { hasNoLeader, isAllSilent, needsLogin } from "./api/cluster.js";
 import { summary } from "./api/findings.js";
 import { isStatusToken, useSecret } from "./api/member.js";
 import { startPolling } from "./api/poll.js";
+import { hasWritePermission } from "./api/rights.js";
 import { unsaved, watchLogin } from "./api/session.js";
 import { changeSettings, isReadOnly, refreshes, state, update, updates } from "./api/state.js";
 import { clock } from "./lib/format.js";
 import { currentRoute, link } from "./lib/route.js";
-import { openDialog, overlay } from "./ui/dialog.js";
+import { openDialog, overlay, toast } from "./ui/dialog.js";
 import { AskBeforeLeaving, guardClicks } from "./ui/guards.js";
 import { Component, changed, html, render } from "./ui/html.js";
 import { icon } from "./ui/icons.js";
@@ -111,16 +112,17 @@ class App extends Component {
     startPolling();
   }
 
-  /** Dialogs show what the last login has read. An unsaved edit returns when its user can go on. */
+  /** Dialogs show what the last login has read. An unsaved edit returns if the user's permissions cover its key. */
   followLogin() {
     if (this.epoch !== state.epoch) {
       this.epoch = state.epoch;
       Object.assign(overlay, { dialog: null, toast: null });
     }
     const { kept } = unsaved;
-    if (!kept || needsLogin()) return;
+    if (!kept || needsLogin() || (state.session && !state.rights)) return;
     unsaved.kept = null;
-    openDialog(kept);
+    if (!kept.key || hasWritePermission(kept.key)) openDialog(kept.dialog);
+    else toast("Your unsaved edit was discarded, because you may not write its key.");
   }
 
   navigate() {

@@ -18,7 +18,7 @@ import { Changes, Moment, Undo, Versions } from "./messages.js";
  * @property {Record<string, Record<string, number>>} actions counts by action, then by verdict
  * @property {UndoStep[]} reverts
  * @property {UndoStep[]} others
- * @property {Set<number>} revisions the first few that wrote the present versions, and one more if there are others
+ * @property {Set<number>} revisions the first few that created or last wrote the keys, and one more if there are others
  * @property {number} expiring how many keys would get back a lease that has not ended
  * @property {boolean} [hasLeased] some key has a live lease
  * @property {boolean} [isRepeated] a page was sent again; keys that its first attempt reverted are not counted
@@ -227,7 +227,9 @@ export async function undo(mode, { includeLeased, ...job }, signal, onProgress) 
     result.revision ||= page.revision;
     for (const step of page.steps) {
       const { before, after } = step.difference;
-      if (after && result.revisions.size <= REVISIONS_CHECKED) result.revisions.add(after.revision);
+      for (const revision of after ? [after.create_revision, after.revision] : []) {
+        if (revision > job.to && result.revisions.size <= REVISIONS_CHECKED) result.revisions.add(revision);
+      }
       if (isLeased(before) && step.verdict !== "LEASE_ENDED") result.expiring += 1;
       if (isLeased(after)) {
         result.hasLeased = true;

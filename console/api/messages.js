@@ -66,7 +66,7 @@ export const Role = { perm: [Permission] };
 
 export const Version = {
   key: BYTES, value: BYTES, value_bytes: 0, revision: 0, time_ms: 0, version: 0, lease: ID, deleted: FLAG,
-  author: "", lease_expired: FLAG,
+  create_revision: 0, author: "", lease_expired: FLAG,
 };
 export const Child = { path: BYTES, is_folder: FLAG, keys: 0, value_bytes: 0, mod_revision: 0, lease: ID };
 export const List = { revision: 0, children: [Child], next: BYTES, keys: 0, is_restricted: FLAG, is_partial: FLAG };

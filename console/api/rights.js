@@ -56,15 +56,22 @@ function writable() {
 /**
  * Several permissions may cover a span together.
  * @param {Span} wanted
+ * @param {Span[]} [spans]
  */
-function covers(wanted) {
+function covers(wanted, spans = writable()) {
   let reached = wanted.start;
-  for (const { start, end } of writable()) if (start <= reached && end > reached) reached = end;
+  for (const { start, end } of spans) if (start <= reached && end > reached) reached = end;
   return reached >= wanted.end;
 }
 
 /** @param {string} key */
 export const mayWrite = (key) => covers(spanOf(key, ""));
+
+/**
+ * Like `mayWrite`, but also while the page or the site takes no writes.
+ * @param {string} key
+ */
+export const hasWritePermission = (key) => covers(spanOf(key, ""), state.rights?.writable ?? ALL_KEYS);
 
 /** @param {string} prefix */
 export const mayWriteFolder = (prefix) => covers(spanOf(prefix, prefixEnd(prefix)));

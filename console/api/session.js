@@ -8,12 +8,12 @@ import { failureOf, messageOf } from "./member.js";
 import { changeSettings, refreshes, state, update, updates } from "./state.js";
 import { forgetTimeline } from "./timeline.js";
 
-/** @typedef {import("../ui/html.js").Content} Content */
+/** @typedef {{ dialog: import("../ui/html.js").Content, key?: string }} Edit the dialog shows the value of `key` */
 
 /**
- * An open editor sets `save` to a function that returns a dialog with what the user has typed, if anything. That dialog
- * is `kept` until the same user can go on.
- * @type {{ save: (() => Content) | null, kept: Content }}
+ * An open editor sets `save` to a function that returns what the user has typed, if anything. That edit is `kept` until
+ * the same user can go on.
+ * @type {{ save: (() => Edit | null) | null, kept: Edit | null }}
  */
 export const unsaved = { save: null, kept: null };
 
@@ -26,7 +26,7 @@ const tabs = new BroadcastChannel(`kvorum-logout ${location.pathname.replace(/[^
  * @param {boolean} [keepsEdit]
  */
 function forget(changes, keepsEdit = true) {
-  unsaved.kept = keepsEdit ? unsaved.kept || unsaved.save?.() : null;
+  unsaved.kept = keepsEdit ? (unsaved.kept ?? unsaved.save?.() ?? null) : null;
   unsaved.save = null;
   forgetTimeline();
   update({ epoch: state.epoch + 1, checkup: null, checkupError: null, rights: null, site: null, ...changes });

@@ -109,6 +109,34 @@ def test_ended_login_shows_nothing_and_keeps_the_edit_out_of_sight(blank, guarde
     blank.sees("typed with care", ".detail .code")
 
 
+def test_unsaved_edit_does_not_return_to_a_user_without_the_permission(blank, guarded):
+    guarded.call("auth/disable")
+    try:
+        blank.open(guarded.url(), "#/keys?key=secret/a")
+        blank.click("Edit")
+        blank.press("!")
+    finally:
+        guarded.enable_auth()
+    blank.log_in(*ME)
+    blank.sees("New key")
+    assert not blank.texts("textarea")
+    blank.sees("Your unsaved edit was discarded", ".toast")
+    assert not blank.asks_before_leaving()
+
+
+def test_page_of_a_deleted_user_shows_nothing(blank, guarded):
+    guarded.call("auth/user/add", name="leaver", password=ME[1])
+    guarded.call("auth/user/grant", user="leaver", role="own")
+    try:
+        blank.open(guarded.url(), "#/keys?key=own/a")
+        blank.log_in("leaver", ME[1])
+        blank.sees("Version", ".detail")
+    finally:
+        guarded.call("auth/user/delete", name="leaver")
+    blank.sees("The login of leaver has ended.")
+    assert "own/" not in blank.driver.page_source
+
+
 def test_access_lists_users_and_roles_and_checks_a_key_through_kvorum_ui(blank, guarded):
     with served("ui", "--listen", "127.0.0.1:0", "--endpoints", guarded.endpoints()) as url:
         blank.open(url, "#/access")

@@ -8,6 +8,7 @@ import re
 import subprocess
 
 import pytest
+from playground import tone_of
 from processes import clean_environment
 from selenium.webdriver.support.ui import Select
 from store import KVORUM, Store, free_ports, get, served
@@ -166,6 +167,9 @@ def test_overview_shows_the_age_of_the_backup(blank, tmp_path):
         blank.wait("the tile", lambda: re.search(r"Age of the backup\n\d+ s\nnever verified", blank.text("main")))
         (tmp_path / "backup").rename(tmp_path / "away")
         blank.wait("the failure", lambda: "Age of the backup\nfails" in blank.text("main"))
+        blank.go("keys")
+        blank.sees("backup", ".heading")
+        assert tone_of(blank) in ("warn", "bad")
         blank.driver.get("about:blank")
 
 
@@ -249,6 +253,8 @@ def test_demo_buttons_disturb_members_and_load_data(blank):
         name = next(name for name, role in roles(blank).items() if role == "follower")
         blank.click(f"Partition {name}")
         blank.sees(f"committed without {name}", ".logs")
+        for explained in ("A “session” entry", "A “clock” entry", "the demo's own client deletes"):
+            assert explained in blank.text("main")
         blank.sees("saw a pause of", f"[data-member={name}]")
         blank.audit("demo")
         blank.click(f"Reconnect {name}")
@@ -295,9 +301,14 @@ def test_rates_are_exact_for_a_burst_and_for_many_slow_clients(blank, tmp_path):
 
         def reads():
             samples = store.call("kvorum/checkup", samples_after_ms=1)["members"][0].get("samples", [])
-            return sum(int(sample.get("reads", 0)) for sample in samples)
+            return [int(sample.get("reads", 0)) for sample in samples]
 
-        blank.wait("1,000 reads in the samples", lambda: reads() == 1000)
+        blank.wait("1,000 reads in the samples", lambda: sum(reads()) == 1000)
+        # The burst may lie in two samples of ten seconds.
+        peak = max(reads()) / 10
+        blank.open(store.url())
+        assert blank.element(".chart svg").get_attribute("aria-label") == f"Requests per second, at most {peak:g}"
+        blank.driver.get("about:blank")
 
 
 def test_raft_claims_a_majority_only_for_one_and_the_same_entry(page):

@@ -107,6 +107,15 @@ def test_kvorum_ui_outlives_its_only_endpoint(blank, demo):
         blank.photograph("one-killed")
 
 
+def test_rates_say_that_they_lack_a_partitioned_member(blank, demo):
+    """That member may still serve local reads, which the others cannot count."""
+    demo.act("cut-off", "node-3")
+    demo.settled()
+    blank.open(demo.console("node-1"))
+    blank.wait("the tile", lambda: re.search(r"Reads per second\n[\d.]+\n.*on 2 of 3 members", blank.text(".tiles")))
+    blank.wait("the charts", lambda: re.search("Samples of .*node-3 are missing", blank.text("[aria-label=Load]")))
+
+
 def test_count_comes_from_the_cluster_and_not_from_the_settings(blank, demo):
     def choose(*names):
         blank.click("Settings")

@@ -300,6 +300,29 @@ def test_undo_of_a_rename_says_what_lies_outside_its_folder(page, store):
     assert store.values("moved/") == before
 
 
+def test_undo_of_a_rename_says_what_lies_outside_after_a_later_edit(page, store):
+    before = store.put({"edited/old/a": "1"})
+    transfer(page, "Rename", "edited/old/", "edited/new/")
+    page.sees("Renamed 1 key.")
+    store.put({"edited/new/a": "2"})
+    page.go("keys", path="edited/new/", tab="undo", to=before)
+    page.sees("Also overwrite 1 conflict")
+    assert "edited/old/a" in page.text(".detail .notice")
+
+
+def test_restore_says_that_it_removes_the_present_expiry(page, store):
+    lasting = store.put({"unleased": "same"})
+    store.put({"unleased": "same"}, store.grant(600))
+    page.go("keys", key="unleased", tab="history", revision=lasting)
+    page.click("Restore this version")
+    page.sees("The key has this value already.", "dialog")
+    assert "The key loses its present lease, and will not expire." in page.text("dialog")
+    page.click("Overwrite it although it has a live lease, and may be a held lock")
+    page.click("Restore")
+    page.lacks("dialog")
+    assert "lease" not in store.records("unleased")[b"unleased"]
+
+
 def test_restore_shows_what_it_changes_in_the_present_value(page, store):
     store.put({"shown": "x" * 3000 + "first"})
     second = store.put({"shown": "x" * 3000 + "second"})

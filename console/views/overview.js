@@ -72,7 +72,9 @@ function Tiles() {
     calls === undefined ? "–" : rounded(calls / (SAMPLE_MS / 1000));
   // Members tell the number of all keys only to administrators.
   const isHidden = newest.keys === 0 && state.checkup?.is_auth_enabled;
-  const counted = reports.length < all.length ? `on ${reports.length} of ${all.length} members` : "on all members";
+  const isPartial = reports.length < all.length;
+  const counted = isPartial ? `on ${reports.length} of ${all.length} members` : "on all members";
+  const sampled = isPartial ? `in the last 10 s, ${counted}` : "requests in the last 10 s";
   const used = fullest.db_bytes_in_use;
   const softQuota = fullest.quotas?.soft_quota_bytes;
   const quota = softQuota || fullest.quota_bytes;
@@ -86,8 +88,8 @@ function Tiles() {
         ? tile("Keys", readableKeys(), "that you may read")
         : tile("Keys", count(newest.keys), `at revision ${count(newest.revision)}`)}
       ${tile("Store", size(used), quota ? html`${meter(used / quota)} of ${limit}` : "no quota")}
-      ${tile("Reads per second", rate(last?.reads), "requests in the last 10 s")}
-      ${tile("Writes per second", rate(last?.writes), "requests in the last 10 s")}
+      ${tile("Reads per second", rate(last?.reads), sampled)}
+      ${tile("Writes per second", rate(last?.writes), sampled)}
       ${tile("Watchers", count(reports.reduce((sum, { watchers }) => sum + watchers, 0)), counted)}
       ${backupTile()}
     </dl>`;

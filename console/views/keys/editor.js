@@ -81,7 +81,8 @@ export class Editor extends Component {
   successor = () => {
     const { name, seconds, encoding, text, isDirty } = this.state;
     const draft = { name, seconds, encoding, text, isDirty };
-    return isDirty && html`<${Editor} ...${this.props} key=${draft} draft=${draft} />`;
+    const dialog = html`<${Editor} ...${this.props} key=${draft} draft=${draft} />`;
+    return isDirty ? { dialog, key: this.props.record?.key } : null;
   };
 
   componentDidMount() {

@@ -49,6 +49,7 @@ export class Restore extends Component {
         : html`<${Difference} before=${present?.value ?? ""} after=${value} />`}
       ${isLeaseAlive && leaseChoice(lease)}
       ${lease && !isLeaseAlive && html`<p>The lease of that version has ended, so the key gets none.</p>`}
+      ${present?.lease && !isLeaseAlive && html`<p>The key loses its present lease, and will not expire.</p>`}
       ${present?.lease && html`<label class="check" key=${present.lease}>
         <input type="checkbox" name="leased" required />
         Overwrite it although it has a live lease, and may be a held lock</label>`}`;

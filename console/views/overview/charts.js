@@ -2,7 +2,7 @@
 
 import { currentCheckup } from "../../api/cluster.js";
 import { HOUR_MS, SAMPLE_MS, timeline } from "../../api/timeline.js";
-import { latency, rounded, size } from "../../lib/format.js";
+import { latency, listed, rounded, size } from "../../lib/format.js";
 import { Chart } from "../../ui/chart.js";
 import { Component, html } from "../../ui/html.js";
 import { Card, choice, empty } from "../../ui/parts.js";
@@ -32,6 +32,22 @@ function clusterSamples() {
     );
   }
   return [...byTime.values()].sort((a, b) => a.time_ms - b.time_ms);
+}
+
+/**
+ * Names the members that lack some of the cluster's samples: a member loses them in a restart, and reports none while
+ * it is unreachable.
+ * @param {Sample[]} shown
+ */
+function gapNote(shown) {
+  // The members end the newest sample at slightly different times.
+  const ended = shown.slice(0, Math.max(1, shown.length - 1));
+  const lacking = [...timeline].filter(([, { samples }]) => {
+    const times = new Set(samples.map(({ time_ms }) => time_ms));
+    return ended.some(({ time_ms }) => !times.has(time_ms));
+  });
+  return lacking.length > 0 && html`<p class="note">Samples of ${listed(lacking.map(([name]) => name))} are missing in
+    ${" "}this time span, so the requests per second may be too low.</p>`;
 }
 
 /** The last ten seconds of the cluster, if they are known. Members end a sample at slightly different times. */
@@ -82,6 +98,7 @@ export class Charts extends Component {
           <${Chart} title="Size of the store" ...${times} format=${size} base=${1024}
             series=${byMember((s) => s.db_bytes)} />
         </div>
+        ${gapNote(all.filter(({ time_ms }) => time_ms >= times.from))}
       <//>`;
   }
 }
