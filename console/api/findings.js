@@ -125,7 +125,8 @@ function census(all) {
     waiting.length && `${waiting.length} waiting`,
     unchecked.length && `${unchecked.length} not checked yet`,
   ].filter(Boolean).join(", ");
-  if (!leader) return `${counts} · no leader`;
+  // Only a member that is up reports whether there is a leader.
+  if (!leader) return apart.length ? `${counts} · no leader` : counts;
   return `${counts} · ${leader} leads in term ${term}${apart.length ? `, without ${listed(apart)}` : ""}`;
 }
 

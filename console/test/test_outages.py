@@ -155,6 +155,11 @@ def test_emptied_members_are_called_waiting_and_leave_the_table_readable(blank, 
     assert "stopped or hangs" not in blank.text("main") and "`" not in blank.text("main")
     assert blank.run("const table = document.querySelector('.scroll'); return table.scrollWidth <= table.clientWidth")
     blank.photograph("emptied")
+    with ui_of(demo, "node-3") as url:
+        blank.open(url)
+        blank.sees("1 waiting", ".summary")
+        assert "no leader" not in blank.text(".summary"), "a waiting member does not report the leader"
+        blank.driver.get("about:blank")
 
 
 @pytest.mark.skipif(SCALE == 1, reason="a long round: .ci/run release console")
