@@ -27,7 +27,8 @@ def pods(count: int, seed: int) -> Iterator[tuple[str, str]]:
         for _ in range(min(REPLICAS, count - first)):
             name = f"{replica_set}-{digits(rng, 5)}"
             metadata = {"name": name, "namespace": namespace, "labels": {"app": app}, "ownerReferences": [owner]}
-            yield f"/registry/pods/{namespace}/{name}", json.dumps(pod(rng, metadata, containers), separators=",:")
+            value = json.dumps(pod(rng, metadata, containers), separators=(",", ":"))
+            yield f"/registry/pods/{namespace}/{name}", value
 
 
 def pod(rng: random.Random, metadata: Json, containers: list[Json]) -> Json:
