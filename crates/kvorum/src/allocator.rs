@@ -53,6 +53,23 @@ unsafe impl GlobalAlloc for Mimalloc {
     }
 }
 
+/// Keeps mimalloc from asking for huge pages. Rust's runtime allocates before `main`, so the loader calls this.
+///
+/// If the option were off when mimalloc starts, it would forbid huge pages to the process, and so to each job of `lock` and `exec`.
+#[cfg(target_os = "linux")]
+#[used]
+#[unsafe(link_section = ".init_array")]
+static ASK_FOR_NO_HUGE_PAGES: extern "C" fn() = {
+    extern "C" fn turn_off() {
+        // SAFETY: no other thread exists yet, and mimalloc ignores a second initialization.
+        unsafe {
+            libmimalloc_sys::mi_process_init();
+            libmimalloc_sys::mi_option_disable(libmimalloc_sys::mi_option_allow_thp);
+        }
+    }
+    turn_off
+};
+
 /// Returns freed memory to the system if its delay has passed.
 pub fn purge_expired() {
     // SAFETY: any thread may call this at any time.
@@ -76,6 +93,14 @@ mod tests {
         // SAFETY: the function accepts any size.
         let block_size = unsafe { libmimalloc_sys::mi_good_size(size) };
         assert_eq!(block_size, size.next_multiple_of(rustix::param::page_size()));
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn no_memory_is_marked_for_huge_pages() {
+        let mappings = std::fs::read_to_string("/proc/self/smaps").unwrap();
+        let mut flags = mappings.lines().filter(|line| line.starts_with("VmFlags:"));
+        assert_eq!(flags.find(|line| line.contains(" hg")), None);
     }
 
     #[test]

@@ -114,6 +114,16 @@ async fn jobs_end_as_users_expect() {
     short_lived_processes_are_awaited_without_the_keeper(&cluster).await;
     nohup_protects_the_job(&cluster).await;
     interactive_job_gets_input_and_job_control(&cluster).await;
+    job_keeps_the_huge_pages_of_its_caller(&cluster).await;
+}
+
+async fn job_keeps_the_huge_pages_of_its_caller(cluster: &Cluster) {
+    let stage = Stage::new(cluster, "grep THP_enabled /proc/self/status").await;
+    let direct = Ran::of(stage.command("sh job")).await;
+    for supervisor in [LOCK, r#""$KV" exec --prefix app/"#] {
+        let supervised = Ran::of(stage.command(&format!("{supervisor} -- sh job"))).await;
+        assert_eq!(supervised.stdout, direct.stdout, "{supervised:?}");
+    }
 }
 
 async fn shutdown_of_a_child_gets_its_time(cluster: &Cluster) {
