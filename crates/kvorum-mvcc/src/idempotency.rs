@@ -3,7 +3,7 @@
 //! Outcomes are only in the store, so each key takes the same memory. Their records ascend by expiry: the store appends at one end and
 //! deletes at the other, and a [handover](crate::site::Handover) can go on where it has stopped.
 //!
-//! No key goes before its time. A full table refuses new keys instead.
+//! At a primary, no key goes before its time. A full table refuses new keys instead.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -52,6 +52,12 @@ pub struct Place {
 }
 
 impl Place {
+    /// Behind all records.
+    pub(crate) const END: Place = Place {
+        expires_ms: u64::MAX,
+        id: KeyId(u64::MAX, u64::MAX),
+    };
+
     pub(crate) fn key(self) -> Bytes {
         let numbers = [self.expires_ms, self.id.0, self.id.1].map(u64::to_be_bytes);
         [&[IDEMPOTENCY][..], numbers.as_flattened()].concat().into()
@@ -219,6 +225,11 @@ impl IdempotencyKeys {
             };
             self.remove(id, writes);
         }
+    }
+
+    /// Removes all keys, also those whose time is not over.
+    pub fn clear(&mut self, writes: &mut Vec<Write>) {
+        self.expire(u64::MAX, usize::MAX, writes);
     }
 
     /// Refuses unknown keys until at least this time.

@@ -176,6 +176,8 @@ impl<V: View> Core<V> {
                 }
                 (following.phase, following.attempts, following.why) =
                     (Phase::Promoting, attempt, String::new());
+                // The source hands over all keys that count. Those of an earlier attempt may name writes that a failover has lost.
+                self.idempotency_keys.clear(&mut self.writes);
             }
             Step::Promote(attempt, revision) => {
                 let is_proved = revision == self.state.revision && revision == following.proof.revision;

@@ -88,7 +88,7 @@ impl<V: View> Core<V> {
         Reply::Done
     }
 
-    /// Takes keys of the source. They replace this site's own, which are from an earlier reign or handover.
+    /// Takes keys of the source. They replace those of an earlier handover.
     pub(super) fn take_handover(&mut self, handover: &Handover) {
         let (keys, time_ms) = (&mut self.idempotency_keys, self.state.time_ms);
         let after = |left_ms: u64| time_ms.saturating_add(left_ms.min(IDEMPOTENCY_KEY_MS));

@@ -145,7 +145,9 @@ impl<V: View> Core<V> {
             events: Default::default(),
         });
         self.drop_staged(site);
-        // A failover promises nothing about retries, and must not wait for the keys of a cancelled switchover.
+        // A cancelled switchover may have left the keys of writes that this site has not copied. A failover promises nothing about
+        // retries, so it does not wait for missing keys either.
+        self.idempotency_keys.clear(&mut self.writes);
         self.idempotency_keys.forget_missing(&mut self.writes);
         if is_detached {
             *site = Site::default();

@@ -34,6 +34,10 @@ enum Bug {
     LateBranch,
     /// The standby drops the idempotency keys that it is handed.
     KeysDropped,
+    /// The standby drops the users and API tokens that it copies.
+    AccountsDropped,
+    /// A member gives an entry the present auth revision, and not that at which it has checked the token.
+    CallerNotChecked,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,6 +99,7 @@ fn planned_switches_lose_nothing_and_leave_one_writer() {
         tally.planned > 3 && tally.unsealed > 5 && tally.snapshots > 50 && tally.replayed > 0,
         "{tally:?}"
     );
+    assert!(tally.revoked > 20, "{tally:?}");
 }
 
 #[test]
@@ -118,6 +123,12 @@ fn planted_bugs_are_found() {
         (Bug::YieldsToAll, Switches::AlsoForced, "never copied"),
         (Bug::LateBranch, Switches::AlsoForced, "below its branch"),
         (Bug::KeysDropped, Switches::Planned, "a retry has run again"),
+        (Bug::AccountsDropped, Switches::Planned, "has other tokens"),
+        (
+            Bug::CallerNotChecked,
+            Switches::Planned,
+            "a revoked token has written",
+        ),
     ] {
         let is_found = |seed| simulate(seed, switches, bug).is_err_and(|why| why.contains(symptom));
         assert!((0..3000).any(is_found), "{bug:?}: {symptom}");

@@ -9,7 +9,7 @@ use kvorum_store::Store;
 use super::site::{cluster, commit, copy_of, copy_page, entry_of, install, order, part, snapshot_for, state};
 use super::*;
 use crate::features::IDEMPOTENCY_KEYS;
-use crate::follow::{Completion, SiteStep, Step};
+use crate::follow::{Completion, Phase, SiteStep, Step};
 use crate::site::{Feed, Handover, Order, Page, Place, Progress, Wish};
 
 type Machine = StateMachine<MemStore>;
@@ -214,6 +214,19 @@ fn step(standby: &mut Machine, step: Step) {
         .unwrap();
 }
 
+fn begin(standby: &mut Machine) {
+    step(standby, Step::Begin(state(standby).attempts + 1));
+}
+
+fn fail_over(standby: &mut Machine) {
+    let force = Order::Force {
+        attempt: state(standby).attempts + 1,
+        unix_ms: 2000,
+        is_detached: false,
+    };
+    order(standby, force);
+}
+
 /// Returns the number of pages.
 fn hand_over(source: &Machine, standby: &mut Machine, next: &mut Place) -> usize {
     let wish = Wish {
@@ -250,15 +263,18 @@ fn promote(source: &Machine, standby: &mut Machine) {
         compacted: 0,
         settings: source.cluster().settings,
     };
-    step(standby, Step::Begin(1));
+    if state(standby).phase != Phase::Promoting {
+        begin(standby);
+    }
     step(standby, Step::Site(SiteStep::Complete(completion)));
-    step(standby, Step::Promote(1, source.revision()));
+    step(standby, Step::Promote(state(standby).attempts, source.revision()));
 }
 
 #[test]
 fn a_handover_goes_on_where_it_has_stopped_and_keeps_the_time_of_each_key() {
     let (mut source, mut standby) = pair(IDEMPOTENCY_KEYS);
     let mut next = Place::default();
+    begin(&mut standby);
     // Keys join one millisecond before and after a handover.
     for number in 1..30 {
         pass_to(&mut source, 1000 * (number as u64 / 10));
@@ -313,11 +329,27 @@ fn missing_keys_hold_up_a_switchover_and_no_failover() {
     let passed_on = Handover::read_from(&standby.store().view(), Place::default(), 1000).unwrap();
     assert_eq!(passed_on.missing_ms, IDEMPOTENCY_KEY_MS - 1000);
 
-    let force = Order::Force {
-        attempt: 1,
-        unix_ms: 2000,
-        is_detached: false,
-    };
-    order(&mut forced, force);
+    fail_over(&mut forced);
     assert!(write(&mut restarted(&forced), "ann", 1).is_ok());
+}
+
+#[test]
+fn keys_of_a_cancelled_switchover_acknowledge_no_write_that_was_lost() {
+    let (mut source, mut standby) = pair(IDEMPOTENCY_KEYS);
+    let without_the_write = copy_of(&source);
+    write(&mut source, "ann", 1).unwrap();
+    begin(&mut standby);
+    hand_over(&source, &mut standby, &mut Place::default());
+    step(&mut standby, Step::Trouble("the primary is gone".to_owned()));
+
+    let mut forced = copy_of(&standby);
+    fail_over(&mut forced);
+    begin(&mut standby);
+    hand_over(&without_the_write, &mut standby, &mut Place::default());
+    promote(&without_the_write, &mut standby);
+    for mut primary in [restarted(&forced), standby] {
+        let before = primary.revision();
+        assert_eq!(write(&mut primary, "ann", 1), Ok(before + 1));
+        assert_eq!(primary.revision(), before + 1);
+    }
 }

@@ -1,5 +1,7 @@
 //! The state machines of the sites, their clients and their operator, and the rules that must hold between them.
 
+mod tokens;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -18,6 +20,7 @@ use kvorum_mvcc::{
 };
 use kvorum_testkit::Random;
 
+use self::tokens::Tokens;
 use super::{Bug, Switches};
 
 pub(super) const SITES: usize = 3;
@@ -36,6 +39,7 @@ pub(super) struct Tally {
     pub fenced: u32,
     pub rejoined: u32,
     pub replayed: u32,
+    pub revoked: u32,
 }
 
 impl Tally {
@@ -48,6 +52,7 @@ impl Tally {
             fenced: self.fenced + other.fenced,
             rejoined: self.rejoined + other.rejoined,
             replayed: self.replayed + other.replayed,
+            revoked: self.revoked + other.revoked,
         }
     }
 }
@@ -79,6 +84,7 @@ pub(super) struct World {
     acknowledged: Vec<Acknowledged>,
     /// Those of them that had an idempotency key, with their entries.
     keyed: Vec<(Acknowledged, LogEntry)>,
+    tokens: Tokens,
     /// The reigns that each site has had, copied from, or handed over to.
     reigns: [BTreeSet<u64>; SITES],
     tally: Tally,
@@ -102,6 +108,7 @@ impl World {
             states: BTreeMap::from([((1, Vec::new()), Rc::default())]),
             acknowledged: Vec::new(),
             keyed: Vec::new(),
+            tokens: Tokens::default(),
             reigns: [const { BTreeSet::new() }; SITES],
             tally: Tally::default(),
             violation: None,
@@ -120,6 +127,7 @@ impl World {
             };
             world.commit(site, Command::ClusterSetting(Setting::FeatureLevel(level)));
         }
+        world.enable_authentication(0);
         for site in 1..SITES {
             world.order(site, Order::Attach);
             world.order(0, Order::Enrol(world.view(site).card()));
@@ -171,9 +179,13 @@ impl World {
     }
 
     fn commit(&mut self, site: usize, command: Command) -> bool {
-        self.apply(site, &LogEntry::new(Origin::default(), command))
-            .result
-            .is_ok()
+        let entry = LogEntry::new(Origin::default(), command);
+        self.apply_as_root(site, entry).result.is_ok()
+    }
+
+    fn apply_as_root(&mut self, site: usize, entry: LogEntry) -> Applied {
+        let caller = Some(self.root(site));
+        self.apply(site, &LogEntry { caller, ..entry })
     }
 
     fn apply(&mut self, site: usize, entry: &LogEntry) -> Applied {
@@ -194,7 +206,7 @@ impl World {
     fn retry_keyed_writes(&mut self, site: usize, reign: u64) {
         for (write, entry) in self.keyed.clone() {
             if write.reign == reign || self.switches == Switches::Planned {
-                let retry = self.apply(site, &entry);
+                let retry = self.apply_as_root(site, entry);
                 let is_replayed = retry.result.is_ok() && retry.revision == write.revision;
                 let is_refused = matches!(
                     retry.result,
@@ -209,12 +221,27 @@ impl World {
         }
     }
 
+    /// Asks a new primary for the keys of all writes that it lacks. Without room for a new key, none of them runs.
+    fn check_keys_of_lost_writes(&mut self, site: usize) {
+        let writes = self.writes(site);
+        for (write, mut entry) in self.keyed.clone() {
+            if let Some(Once::Key(key)) = &mut entry.once
+                && !writes.contains(&write)
+            {
+                key.keys_max = 0;
+                let is_refused = self.apply_as_root(site, entry).result.is_err();
+                self.require(is_refused, "a retry is acknowledged without its write");
+            }
+        }
+    }
+
     pub fn step(&mut self, site: usize, step: &Step, sequence: u64) -> bool {
         let before = self.site(site);
         let step = match (step, self.bug) {
             (Step::Site(SiteStep::Handover(_)), Bug::KeysDropped) => {
                 &Step::Site(SiteStep::Handover(Handover::default()))
             }
+            (Step::Accounts(_), Bug::AccountsDropped) => &Step::Accounts(self.view(site).auth().accounts()),
             _ => step,
         };
         let part = step.parts(sequence, usize::MAX).remove(0);
@@ -240,6 +267,8 @@ impl World {
                 let has_all = of_source.all(|write| writes.contains(write));
                 self.require(has_all, "a planned switch has lost a write");
                 self.retry_keyed_writes(site, before.lineage.head());
+                self.check_keys_of_lost_writes(site);
+                self.check_tokens(site);
             }
             _ => {}
         }
@@ -341,6 +370,7 @@ impl World {
                 183..200 => self.stale[site] = self.view(site),
                 200..203 if self.switches == Switches::AlsoForced => self.force(site),
                 203..225 => self.repair(site),
+                225..250 if self.switches == Switches::Planned => self.change_tokens(site),
                 _ => {}
             }
         }
@@ -422,7 +452,7 @@ impl World {
             once: self.now_ms.is_multiple_of(4).then_some(Once::Key(key)),
             ..LogEntry::new(Origin::default(), command)
         };
-        if self.apply(site, &entry).result.is_ok() && self.view(site).revision() > revision {
+        if self.apply_as_root(site, entry.clone()).result.is_ok() && self.view(site).revision() > revision {
             let write = Acknowledged {
                 unix_ms: self.now_ms,
                 reign: self.site(site).lineage.head(),
@@ -491,6 +521,7 @@ impl World {
             "a forced site gives out a revision of its source again",
         );
         self.states.insert(self.fingerprint(site), writes);
+        self.check_keys_of_lost_writes(site);
     }
 
     /// Does what `doctor` advises.
