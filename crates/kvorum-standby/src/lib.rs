@@ -149,12 +149,13 @@ impl Standby {
         let handle = self.handle.clone();
         let etcd = self.etcd.clone();
         let dialer = Arc::new(Dialer::new(&self.options));
-        Box::new(move |following, revision| {
+        Box::new(move |following, revision, awaited| {
             let id = log::standby_id(&**handle.state());
             if let Some(site) = following.site.clone() {
-                let dialer = dialer.clone();
-                let urls = handle.site_links().primary_urls(&site).to_vec();
-                return Box::pin(async move { site::source_revision(&dialer, &urls, &site, id).await });
+                let (dialer, handle) = (dialer.clone(), handle.clone());
+                return Box::pin(
+                    async move { site::source_revision(&dialer, &handle, &site, id, awaited).await },
+                );
             }
             let etcd = etcd.clone();
             let cluster = following.source;

@@ -17,16 +17,17 @@ use std::time::{Duration, Instant};
 use futures_util::future::{BoxFuture, join_all};
 use kvorum_api::activity::now_ms;
 use kvorum_api::member::site::{Silence, Unanswered, site_name};
+use kvorum_api::member::standby::Awaited;
 use kvorum_api::replica::handle::ReplicaHandle;
 use kvorum_model::Revision;
-use kvorum_mvcc::SITES;
 use kvorum_mvcc::follow::{Following, Phase, Step};
 use kvorum_mvcc::site::{Call, Feed, Kinship, Order, Relation, Role, Site, SiteId, SiteInfo};
+use kvorum_mvcc::{API_TOKENS, SITES};
 use kvorum_options::pace::Pace;
 use kvorum_options::standby::StandbyOptions;
 use tokio::time::sleep;
 
-use self::copier::{Copied, Copier, Own, check_source, not_the_writer};
+use self::copier::{Copied, Copier, Own, Remote, check_source, not_the_writer};
 pub(crate) use self::dialer::Dialer;
 use self::dialer::Member;
 use crate::log::{Log, standby_id};
@@ -131,18 +132,37 @@ pub(crate) async fn attach(handle: &ReplicaHandle, dialer: &Dialer) -> Result<()
     }
 }
 
-/// The writer's revision, read linearizably.
+/// The writer's revision, read linearizably. Accounts are awaited only for their API tokens.
 pub(crate) async fn source_revision(
     dialer: &Dialer,
-    urls: &[String],
+    handle: &ReplicaHandle,
     site: &Site,
     own: SiteId,
+    awaited: Awaited,
 ) -> Result<Revision, String> {
     if site.replaced_by != 0 {
         return Err("it waits for a snapshot".to_owned());
     }
+    let urls = handle.site_links().primary_urls(site);
     let found = dialer.find(urls, |card| check_source(site, own, card)).await;
-    Ok(found.map_err(|failure| failure.why)?.1.revision)
+    let (source, card) = found.map_err(|failure| failure.why)?;
+    if awaited == Awaited::KeysAndAccounts && card.feature_level >= API_TOKENS {
+        while lacks_accounts(handle, &source).await? {
+            sleep(PULL_INTERVAL).await;
+        }
+    }
+    Ok(card.revision)
+}
+
+/// Whether the source has other accounts than this member. It sends them with each page if so.
+async fn lacks_accounts(handle: &ReplicaHandle, source: &Member) -> Result<bool, String> {
+    let (wish, level) = {
+        let feed = handle.state().feed();
+        let wish = feed.wish(false).map_err(|error| error.to_string())?;
+        (wish.only_accounts(), feed.card().feature_level)
+    };
+    let page = source.page(wish, level).await;
+    Ok(page.map_err(|failure| failure.to_string())?.accounts.is_some())
 }
 
 fn site_of(handle: &ReplicaHandle) -> Site {

@@ -50,6 +50,7 @@ use crate::auth::jwt::Jwt;
 use crate::context::Context;
 use crate::errors::{Cause, RequestError};
 use crate::member::MemberApi;
+use crate::member::standby::Awaited;
 use crate::replica::local::AtRevision;
 use crate::replica::need::Need;
 pub use crate::replica::watching::MayWatch;
@@ -120,7 +121,7 @@ impl MemberApi {
             self.barrier(context).await?;
         }
         if self.lacks_api_token(context) {
-            match self.await_acknowledged_writes(context).await {
+            match self.await_acknowledged(context, Awaited::KeysAndAccounts).await {
                 Err(error) if error.refusal().is_none() => return Err(error),
                 // The caller's permission check refuses a token that is still unknown.
                 _ => {}

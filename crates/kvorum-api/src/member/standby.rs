@@ -22,7 +22,16 @@ const MARGIN: Duration = Duration::from_millis(200);
 /// The source's current revision, or why it is unknown.
 pub type SourceRevision = Pin<Box<dyn Future<Output = Result<Revision, String>> + Send>>;
 /// Reads the revision of a standby's source linearizably. It gets the standby's state and revision.
-pub type AskSource = Box<dyn Fn(&Following, Revision) -> SourceRevision + Send + Sync>;
+pub type AskSource = Box<dyn Fn(&Following, Revision, Awaited) -> SourceRevision + Send + Sync>;
+
+/// What a request needs of the source's acknowledged writes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Awaited {
+    /// Those of keys.
+    Keys,
+    /// Also those of accounts, which raise no revision. [`AskSource`] answers only when this member has them.
+    KeysAndAccounts,
+}
 
 impl MemberApi {
     /// Whether this member would refuse puts for lack of space. A standby copies its source regardless of the quota.
@@ -49,16 +58,28 @@ impl MemberApi {
     }
 
     /// Waits until this member has all acknowledged writes of keys. In a standby, those include the writes of its source.
-    pub async fn await_acknowledged_writes(&self, context: &Context) -> Result<(), RequestError> {
+    #[inline]
+    pub fn await_acknowledged_writes(
+        &self,
+        context: &Context,
+    ) -> impl Future<Output = Result<(), RequestError>> {
+        self.await_acknowledged(context, Awaited::Keys)
+    }
+
+    pub(super) async fn await_acknowledged(
+        &self,
+        context: &Context,
+        awaited: Awaited,
+    ) -> Result<(), RequestError> {
         self.barrier(context).await?;
         if self.handle.state().is_following() {
             // Boxed, so that the future of a read stays small.
-            Box::pin(self.wait_for_source(context.deadline)).await?;
+            Box::pin(self.wait_for_source(context.deadline, awaited)).await?;
         }
         Ok(())
     }
 
-    async fn wait_for_source(&self, deadline: Instant) -> Result<(), Status> {
+    async fn wait_for_source(&self, deadline: Instant, awaited: Awaited) -> Result<(), Status> {
         let state = self.handle.state();
         let reach = async {
             let mut wanted = None;
@@ -80,7 +101,9 @@ impl MemberApi {
                     following.contact.trouble.is_empty() && following.contact.term == self.handle.term();
                 match (wanted, &self.source) {
                     (Some(revision), _) if is_verified && state.facts().revision >= revision => break,
-                    (None, Some(ask)) => wanted = Some(ask(&following, state.facts().revision).await?),
+                    (None, Some(ask)) => {
+                        wanted = Some(ask(&following, state.facts().revision, awaited).await?)
+                    }
                     _ => tokio::time::sleep(POLL).await,
                 }
             }

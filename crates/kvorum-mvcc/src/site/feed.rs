@@ -40,6 +40,16 @@ pub struct Wish {
     pub handover_from: Option<Place>,
 }
 
+impl Wish {
+    /// Asks for an empty handover, so that the page comes at once, and has nothing but the accounts if those differ.
+    pub fn only_accounts(self) -> Wish {
+        Wish {
+            handover_from: Some(Place::END),
+            ..self
+        }
+    }
+}
+
 /// The answer to a [`Wish`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Page {

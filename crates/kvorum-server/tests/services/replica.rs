@@ -415,7 +415,7 @@ fn reporter(options: &MemberOptions, handle: &ReplicaHandle, hub: &WatchHandle, 
 
 /// The source of a standby, which cannot be reached.
 fn absent_source() -> AskSource {
-    Box::new(|_, _| Box::pin(async { Err("the source does not answer".to_owned()) }))
+    Box::new(|_, _, _| Box::pin(async { Err("the source does not answer".to_owned()) }))
 }
 
 /// Asks the other sites, none of which can be reached.

@@ -14,6 +14,7 @@ use crate::activity::now_ms;
 use crate::context::Context;
 use crate::errors::RequestError;
 use crate::member::MemberApi;
+use crate::member::standby::Awaited;
 
 impl MemberApi {
     /// The caller; `None` if authentication is off.
@@ -25,7 +26,7 @@ impl MemberApi {
         let mut auth = self.handle.state().auth();
         if auth.api_token(hash).is_none() {
             // Boxed, so that the futures of a put and a get stay small.
-            let caught_up = Box::pin(self.await_acknowledged_writes(context)).await;
+            let caught_up = Box::pin(self.await_acknowledged(context, Awaited::KeysAndAccounts)).await;
             auth = self.handle.state().auth();
             if !auth.is_enabled() {
                 return Ok(None);
