@@ -88,6 +88,12 @@ pub fn is_in_variable() -> bool {
 
 /// The token in a file.
 pub fn read(file: &Path) -> Result<Token, Failure> {
+    let name = file.file_name().and_then(|name| name.to_str());
+    if name.is_some_and(kvorum_client::proto::has_form_of_api_token) {
+        return Err(Failure::usage(format!(
+            "--token-file needs the name of a file, and got a token; put the token into a file, or into {VARIABLE}"
+        )));
+    }
     let text = text::read(file, "--token-file").map_err(Failure::usage)?;
     parse(&text, &file.display().to_string())
 }

@@ -165,7 +165,7 @@ pub mod proto {
     pub use kvorum_proto::v3electionpb as election;
     pub use kvorum_proto::v3lockpb as lock;
     #[doc(hidden)]
-    pub use kvorum_proto::{EtcdError, Reason};
+    pub use kvorum_proto::{EtcdError, Reason, has_form_of_api_token};
 }
 
 /// Largest answer that is accepted, in bytes: a server's memory limit for unary answers, plus headers.

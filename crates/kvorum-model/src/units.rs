@@ -44,6 +44,17 @@ pub fn parse_duration_in(text: &str, unit: &str) -> Result<Duration, String> {
     })
 }
 
+/// Parses a long period, whose number could as well mean days, hours or seconds. Only 0 needs no unit.
+pub fn parse_duration_with_unit(text: &str) -> Result<Duration, String> {
+    let duration = parse_duration(text)?;
+    match duration.is_zero() || text.contains(char::is_alphabetic) {
+        true => Ok(duration),
+        false => Err(format!(
+            "`{text}` has no unit; write {text}d for days, or {text}h for hours"
+        )),
+    }
+}
+
 /// The microseconds of a unit of time, such as `d` or `days`. Months and years are missing, because their lengths vary.
 pub fn unit_micros(unit: &str) -> Option<u64> {
     let symbol = match unit {

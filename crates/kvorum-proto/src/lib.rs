@@ -42,6 +42,14 @@ pub const DESCRIPTORS: &[u8] = include_bytes!("generated/descriptors.bin");
 /// Each API token begins with this, and no other kind of token does.
 pub const API_TOKEN_PREFIX: &str = "kvorum_";
 
+/// Whether a text has the whole form of an API token. Users give one by mistake where a name is expected, and nothing may repeat it.
+pub fn has_form_of_api_token(text: &str) -> bool {
+    const LETTERS: usize = 43;
+    let is_base64url = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
+    text.strip_prefix(API_TOKEN_PREFIX)
+        .is_some_and(|rest| rest.len() == LETTERS && rest.bytes().all(is_base64url))
+}
+
 /// Generated code: etcd's names and comments, not ours.
 #[allow(missing_docs, clippy::all, clippy::unwrap_used, rustdoc::all)]
 pub mod mvccpb {

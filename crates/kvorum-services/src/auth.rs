@@ -158,6 +158,12 @@ impl AuthService {
         (context.token, context.session) = (None, None);
         let accepts_status_token = accepts_status_token(request.metadata().as_ref());
         let pb::AuthenticateRequest { name, password } = request.into_inner();
+        if kvorum_proto::has_form_of_api_token(&name) {
+            return Err(Outcome::NotApplied.mark(Status::invalid_argument(
+                "kvorum: the name of the user is an API token, which needs no login; send it as `Authorization: Bearer`, or set \
+                 KVORUM_TOKEN",
+            )));
+        }
         // A leader that has just lost its majority still counts as one, so the full login begins in any case.
         tokio::select! {
             biased;

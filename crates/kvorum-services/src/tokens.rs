@@ -13,7 +13,7 @@ use kvorum_model::units::format_duration;
 use kvorum_model::{ApiToken, AuthCommand, Command, Error, Secret};
 use kvorum_mvcc::API_TOKENS;
 use kvorum_proto::kvorum::v1 as pb;
-use kvorum_proto::{Outcome, status_of};
+use kvorum_proto::{Outcome, has_form_of_api_token, status_of};
 use tonic::{Request, Status};
 
 const VALID_DEFAULT: Duration = Duration::from_hours(90 * 24);
@@ -80,6 +80,11 @@ fn new_token(request: pb::CreateTokenRequest) -> Result<(String, ApiToken), Stat
              and `-_.@`"
         )));
     }
+    if has_form_of_api_token(&name) {
+        return Err(Status::invalid_argument(
+            "kvorum: the name is itself an API token; choose a name that says who uses the token, such as `ci`",
+        ));
+    }
     let valid = match Duration::from_millis(valid_ms) {
         Duration::ZERO => VALID_DEFAULT,
         valid if valid <= VALID_MAX => valid,
@@ -138,6 +143,8 @@ async fn revoke(
     let pb::RevokeTokenRequest { user, name } = request.into_inner();
     require_admin(api, &context, &user).await.map_err(not_applied)?;
     require_level(api, "cannot revoke an API token").map_err(not_applied)?;
+    let name = api_tokens::name_of(&api.handle.state().auth(), &user, name);
+    let name = name.ok_or_else(|| not_applied(status_of(&Error::TokenNotFound)))?;
 
     let command = AuthCommand::TokenRevoke {
         user: user.clone(),

@@ -109,6 +109,9 @@ pub(super) fn now() -> String {
 ///
 /// If there are more bytes, the text ends with `\+N`, where N is the number of bytes that were left out.
 pub(super) fn text(bytes: &[u8]) -> String {
+    if str::from_utf8(bytes).is_ok_and(kvorum_proto::has_form_of_api_token) {
+        return "(an API token)".to_owned();
+    }
     let mut end = bytes.len().min(TEXT_BYTES_MAX);
     if end < bytes.len() {
         // Cut at a character boundary. A UTF-8 character has at most three continuation bytes.

@@ -7,7 +7,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use kvorum_model::units::format_duration;
 use kvorum_model::{ApiToken, TokenHash};
 use kvorum_mvcc::AuthState;
-use kvorum_proto::API_TOKEN_PREFIX;
+use kvorum_proto::{API_TOKEN_PREFIX, has_form_of_api_token};
 use sha2::{Digest, Sha256};
 
 use crate::activity::now_ms;
@@ -28,6 +28,15 @@ pub fn generate() -> Result<(String, TokenHash), getrandom::Error> {
 #[inline]
 pub(crate) fn recognize(token: &str) -> Option<TokenHash> {
     token.starts_with(API_TOKEN_PREFIX).then(|| hash(token))
+}
+
+/// The name of the user's token that `text` stands for. Somebody who has found a leaked token may know only the token itself.
+pub fn name_of(auth: &AuthState, user: &str, text: String) -> Option<String> {
+    if !has_form_of_api_token(&text) {
+        return Some(text);
+    }
+    let token = auth.api_token(&hash(&text)).filter(|token| token.user == user)?;
+    Some(token.name.clone())
 }
 
 fn hash(token: &str) -> TokenHash {

@@ -12,7 +12,7 @@ use kvorum_client::proto::EtcdError;
 use kvorum_client::proto::v1::ApiToken;
 use kvorum_client::{Client, Code, Error};
 use kvorum_model::shell::word;
-use kvorum_model::units::parse_duration;
+use kvorum_model::units::parse_duration_with_unit;
 use serde_json::{Value, json};
 
 use crate::table::aligned_left_from;
@@ -58,7 +58,7 @@ enum TokenAction {
         /// Name of the user
         #[arg(value_name = "USER")]
         owner: String,
-        /// Name of the token
+        /// Name of the token, or the token itself
         name: String,
         #[command(flatten)]
         client: ClientArgs,
@@ -66,7 +66,7 @@ enum TokenAction {
 }
 
 fn parse_validity(text: &str) -> Result<Duration, String> {
-    match parse_duration(text)? {
+    match parse_duration_with_unit(text)? {
         Duration::ZERO => Err("every token expires; give a time such as 90d".to_owned()),
         valid => Ok(valid),
     }
@@ -88,12 +88,15 @@ async fn execute(action: TokenAction, args: ClientArgs) -> Result<(), Failure> {
         TokenAction::Create {
             owner, name, valid, ..
         } => {
-            let response = client.token_create(&owner, &name, valid).await;
-            let response = response.map_err(|error| match failure(error) {
-                failure if failure.is_unknown() => failure.advise(format!(
+            let unseen = |failure: Failure| {
+                failure.advise(format!(
                     "the token may exist, and cannot be shown; run `kvorum token revoke {} {name}`, and create it again",
                     word(&owner)
-                )),
+                ))
+            };
+            let response = client.token_create(&owner, &name, valid).await;
+            let response = response.map_err(|error| match failure(error) {
+                failure if failure.is_unknown() => unseen(failure),
                 failure => failure,
             })?;
             let created = response.created.unwrap_or_default();
@@ -103,6 +106,9 @@ async fn execute(action: TokenAction, args: ClientArgs) -> Result<(), Failure> {
                 out.json(&object)?;
             } else {
                 out.line(response.token.as_bytes())?;
+            }
+            out.flush().map_err(unseen)?;
+            if !args.json() {
                 eprintln!(
                     "the token expires at {}, and cannot be shown again",
                     format_time(created.expires_ms)

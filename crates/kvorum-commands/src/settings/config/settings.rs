@@ -10,8 +10,8 @@ use std::time::Duration;
 use kvorum_cli::moment::{self, Moment};
 use kvorum_cli::password::parse_user;
 use kvorum_model::units::{
-    bare_duration_warning, format_duration, format_size, parse_bool, parse_duration, parse_duration_in,
-    parse_size,
+    bare_duration_warning, format_duration, format_size, parse_bool, parse_duration_in,
+    parse_duration_with_unit, parse_size,
 };
 use kvorum_options::Address;
 pub use kvorum_options::LogOutput;
@@ -187,17 +187,6 @@ fn size(text: &str) -> Result<usize, String> {
         .map_err(|_| format!("`{text}` exceeds the address space of this machine"))
 }
 
-/// Parses a long period, whose number could as well mean days, hours or seconds. Only 0 needs no unit.
-fn duration_with_unit(text: &str) -> Result<Duration, String> {
-    let duration = parse_duration(text)?;
-    match duration.is_zero() || text.contains(char::is_alphabetic) {
-        true => Ok(duration),
-        false => Err(format!(
-            "`{text}` has no unit; write {text}d for days, or {text}h for hours"
-        )),
-    }
-}
-
 /// A time ago would mean another moment at each start.
 fn fixed_moment(text: &str) -> Result<BackupMoment, String> {
     match (!text.is_empty()).then(|| moment::parse(text)).transpose()? {
@@ -270,7 +259,7 @@ macro_rules! duration {
             $help,
             $($field).+,
             |d: &Duration| format_duration(*d),
-            duration_with_unit
+            parse_duration_with_unit
         )
     };
     (ms, $($rest:tt)+) => { duration!(@ "DURATION|MILLISECONDS", "ms", $($rest)+) };

@@ -57,10 +57,42 @@ async fn check_file_and_context(member: &Member, token: &str, dir: &Path) {
     );
 }
 
+/// Gives a token where a name is expected. The last command revokes it.
+async fn check_misplaced_token(member: &Member, token: &str, audit_log: &Path) {
+    for (words, code) in [
+        (format!("get key --token-file {token}"), 2),
+        (format!("get key --user {token}:password"), 1),
+        (format!("token list {token} --user root:secret"), 1),
+        (format!("token create root --name {token} --user root:secret"), 1),
+        (format!("token revoke root {token} --user root:secret"), 0),
+        (format!("token revoke root {token} --user root:secret"), 1),
+    ] {
+        let mut command = command(words.split(' '));
+        command.args(["--endpoints", &member.client]);
+        let ran = Ran::of(command).await;
+        assert!(
+            ran.code == Some(code) && !ran.stderr.contains(token),
+            "{words}: {ran:?}"
+        );
+    }
+    let audited = eventually("the revocation is audited", PATIENCE, async || {
+        let lines = std::fs::read_to_string(audit_log).unwrap();
+        lines.contains("Revoke").then_some(lines)
+    })
+    .await;
+    let logged = member.wait_for_log("revoked an API token").await;
+    assert!(
+        !audited.contains(token) && !logged.contains(token),
+        "{audited}\n{logged}"
+    );
+}
+
 #[tokio::test]
 async fn a_revoked_token_stays_refused_after_a_restart_and_a_switchover() {
     let (_turn, dir) = (turn().await, scratch());
-    let mut source = Member::new("a", dir.path(), &["--bcrypt-cost=4", FAST_PACE]);
+    let audit_log = dir.path().join("audit");
+    let audited = format!("--audit-log={}", audit_log.display());
+    let mut source = Member::new("a", dir.path(), &["--bcrypt-cost=4", FAST_PACE, &audited]);
     source.start();
     source.wait_for_status().await;
     for words in [
@@ -76,7 +108,7 @@ async fn a_revoked_token_stays_refused_after_a_restart_and_a_switchover() {
         created.stdout.trim_end().to_owned()
     };
     let (early, late) = (create(&source, "early").await, create(&source, "late").await);
-    as_root(&source, "token revoke root early").await;
+    check_misplaced_token(&source, &early, &audit_log).await;
     check_file_and_context(&source, &late, dir.path()).await;
     assert!(
         as_root(&source, "user passwd root:secret")
@@ -89,6 +121,12 @@ async fn a_revoked_token_stays_refused_after_a_restart_and_a_switchover() {
     copy.start();
     accepts(&copy, &late).await;
     refuses(&copy, &early, "get key").await;
+
+    for name in ["a", "b", "c"] {
+        let fresh = create(&source, name).await;
+        let read = with_token(&copy, &fresh, "get key").await;
+        assert_eq!(read.code, Some(0), "{read:?}");
+    }
 
     // The standby gets both changes in one page, or the revocation first.
     as_root(&source, "token revoke root late").await;
