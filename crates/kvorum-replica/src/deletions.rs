@@ -10,7 +10,7 @@
 mod budget;
 
 use bytes::Bytes;
-use kvorum_model::{Command, LogEntry, Origin};
+use kvorum_model::{Command, LogEntry, Once, Origin};
 use kvorum_mvcc::{ReadView, Store, deletion_size};
 use kvorum_raft::Micros;
 use rustc_hash::FxHashMap;
@@ -199,9 +199,11 @@ impl Replica {
     }
 }
 
+/// `None` for an entry whose command cannot run: one that is malformed, or that only asks for the outcome under its idempotency key.
 fn decode(encoded: &Bytes) -> Option<(Origin, Command)> {
     let entry = LogEntry::decode(encoded.clone()).ok()?;
-    Some((entry.origin, entry.command))
+    let only_asks = matches!(entry.once, Some(Once::Key(key)) if key.keys_max == 0);
+    (!only_asks).then_some((entry.origin, entry.command))
 }
 
 /// The disk space for the deletions of a command, unless it deletes a range.

@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use kvorum_model::{
-    Command, DeleteRangeRequest, KeyRange, LogEntry, Origin, PutRequest, RequestOp, TxnRequest,
+    Command, DeleteRangeRequest, IdempotencyKey, KeyRange, LogEntry, Once, Origin, PutRequest, RequestOp,
+    TxnRequest,
 };
 use kvorum_mvcc::{ApplyEntry, MemStore, Payload, StateMachine};
 use kvorum_raft::{Message, MessageBody};
@@ -179,6 +180,30 @@ fn a_deletion_counts_until_the_reports_include_it() {
     assert!(!leader.accepts(delete("b")));
     leader.report(1, room(&leader.member, ONE_FOLDER));
     assert!(leader.accepts(delete("b")));
+}
+
+#[test]
+fn the_question_for_the_outcome_of_a_keyed_deletion_needs_no_room() {
+    for (keys_max, fits) in [(1, false), (0, true)] {
+        let key = IdempotencyKey {
+            name: [1; 16],
+            request: 1,
+            keys_max,
+            keeps_refusal: true,
+        };
+        let mut keyed = proposal(1, delete("a"));
+        let entry = LogEntry {
+            once: Some(Once::Key(key)),
+            ..LogEntry::decode(keyed.command).unwrap()
+        };
+        keyed.command = entry.encode();
+
+        let mut leader = Leader::with_disks(&[100]);
+        let before = leader.last_index();
+        leader.member.step(Input::Propose(vec![keyed]));
+        leader.measure();
+        assert_eq!(leader.last_index() > before, fits);
+    }
 }
 
 #[test]
