@@ -122,7 +122,6 @@ pub(super) async fn serve_connection(
         }
         Ok(())
     } else {
-        activity.note_bytes();
         sniffed.headers = Some(activity.clone());
         let io = TokioIo::new(sniffed);
         {

@@ -1,4 +1,5 @@
-//! A connection whose first bytes were read to detect HTTP/2. They are replayed to the HTTP server.
+//! A connection of which a few bytes can be read ahead of the HTTP server: the first ones to detect HTTP/2, and later ones to notice
+//! that the client has left.
 
 use std::convert::Infallible;
 use std::io;
@@ -26,6 +27,8 @@ pub(super) struct SniffedStream {
     filled: usize,
     /// Number of bytes of `head` that the HTTP server has read.
     taken: usize,
+    /// Whether the server's last read has found no bytes, so that it learns of the connection's end by itself.
+    is_drained: bool,
     /// Removes invalid `:authority` headers. Set for HTTP/2 only.
     pub(super) authority: Option<Box<AuthorityFilter>>,
     stream: QueueLimited,
@@ -50,6 +53,7 @@ impl SniffedStream {
             head: [0; PREFACE.len()],
             filled: 0,
             taken: 0,
+            is_drained: false,
             authority: None,
             stream,
             traffic: None,
@@ -75,6 +79,30 @@ impl SniffedStream {
                 return Ok((sniffed, true));
             }
         }
+    }
+
+    /// Fails if the client has closed the connection. hyper does not read during a request that other bytes have followed, such as a
+    /// superfluous line end. A request for a lock would then outlive its client.
+    fn look_ahead(&mut self, context: &mut Context<'_>) -> io::Result<()> {
+        if self.headers.is_none() || self.is_drained {
+            return Ok(());
+        }
+        self.head.copy_within(self.taken..self.filled, 0);
+        (self.filled, self.taken) = (self.filled - self.taken, 0);
+        while self.filled < self.head.len() {
+            let mut room = ReadBuf::new(&mut self.head[self.filled..]);
+            if Pin::new(&mut self.stream)
+                .poll_read(context, &mut room)?
+                .is_pending()
+            {
+                break;
+            }
+            match room.filled().len() {
+                0 => return Err(io::ErrorKind::UnexpectedEof.into()),
+                bytes => self.filled += bytes,
+            }
+        }
+        Ok(())
     }
 
     fn note_sent(&self, written: &Poll<io::Result<usize>>) {
@@ -113,6 +141,7 @@ impl AsyncRead for SniffedStream {
             let count = buffer.remaining().min(sniffed.filled - sniffed.taken);
             buffer.put_slice(&sniffed.head[sniffed.taken..sniffed.taken + count]);
             sniffed.taken += count;
+            sniffed.headers.iter().for_each(|activity| activity.note_bytes());
             return Poll::Ready(Ok(()));
         }
         while let Some(filter) = &mut sniffed.authority {
@@ -134,8 +163,9 @@ impl AsyncRead for SniffedStream {
         }
         let before = buffer.filled().len();
         let read = receive(&mut sniffed.stream, &sniffed.traffic, context, buffer);
+        sniffed.is_drained = buffer.filled().len() == before;
         if let Some(activity) = &sniffed.headers
-            && buffer.filled().len() > before
+            && !sniffed.is_drained
         {
             activity.note_bytes();
         }
@@ -168,8 +198,10 @@ impl AsyncWrite for SniffedStream {
         self.stream.is_write_vectored()
     }
 
+    /// hyper calls this whenever it is woken.
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(context)
+        ready!(Pin::new(&mut self.stream).poll_flush(context))?;
+        Poll::Ready(self.look_ahead(context))
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {

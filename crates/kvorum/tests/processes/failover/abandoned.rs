@@ -84,6 +84,12 @@ async fn abandon_writes(address: &str, websocket_messages: usize) {
     let sockets = [
         send(address, "POST /v3/kv/put", "", OLD_PUT).await,
         send(address, "DELETE /kv/k", "", "").await,
+        // Some clients end a body with a line end that its length does not include.
+        send_text(
+            address,
+            request_text(address, "POST /v3/kv/put", "", OLD_PUT) + "\r\n",
+        )
+        .await,
         put_by_websocket(address, websocket_messages).await,
     ];
     let channel = Endpoint::from_shared(format!("http://{address}"))
@@ -103,7 +109,7 @@ async fn abandon_writes(address: &str, websocket_messages: usize) {
     tokio::select! {
         answer = kv.put(put) => panic!("answered without a majority: {answer:?}"),
         answer = locks.lock(lock) => panic!("answered without a majority: {answer:?}"),
-        () = wait_for_metric(address, "etcd_server_proposals_pending 5\n") => {}
+        () = wait_for_metric(address, "etcd_server_proposals_pending 6\n") => {}
     }
     for mut socket in sockets {
         socket.shutdown().await.unwrap();
@@ -120,10 +126,16 @@ async fn abandon_writes(address: &str, websocket_messages: usize) {
 }
 
 async fn send(address: &str, target: &str, headers: &str, body: &str) -> TcpStream {
-    let mut socket = TcpStream::connect(address).await.unwrap();
+    send_text(address, request_text(address, target, headers, body)).await
+}
+
+fn request_text(address: &str, target: &str, headers: &str, body: &str) -> String {
     let length = body.len();
-    let text =
-        format!("{target} HTTP/1.1\r\nhost: {address}\r\ncontent-length: {length}\r\n{headers}\r\n{body}");
+    format!("{target} HTTP/1.1\r\nhost: {address}\r\ncontent-length: {length}\r\n{headers}\r\n{body}")
+}
+
+async fn send_text(address: &str, text: String) -> TcpStream {
+    let mut socket = TcpStream::connect(address).await.unwrap();
     socket.write_all(text.as_bytes()).await.unwrap();
     socket
 }
