@@ -3,6 +3,7 @@
 mod go_retry;
 mod intake;
 mod leaderless;
+mod messages;
 pub mod patience;
 pub mod received;
 pub mod resuming;

@@ -9,7 +9,8 @@
 //! | the JSON of recent changes, for streams that come later | an eighth of that | the oldest is dropped |
 //! | output in the kernel's sockets | a quarter of that | stalled clients are disconnected |
 //! | requests in progress, beyond the first few of a connection | three quarters of that | the connections with the most are refused |
-//! | renewals, unlocks and revocations that the row above refuses, beyond the first few | 1/32 of that | the same |
+//! | the buffers of streams that have received a large request | the same budget | such a stream is ended |
+//! | renewals, unlocks and revocations that this budget refuses, beyond the first few | 1/32 of that | the same |
 //! | request bodies that are arriving | `write-bytes-max` | a connection's only one displaces others; the rest are refused |
 //! | the decoded operations of transactions that have many | `write-bytes-max` | such transactions wait |
 //! | writes; the callers' copies of them | `write-bytes-max` ([`crate::memory::write_budget`]), each | writes are refused |
@@ -21,6 +22,7 @@
 pub mod budget;
 pub mod encodings;
 mod sending;
+pub mod stream_buffers;
 mod uploads;
 pub mod write_budget;
 pub(crate) mod write_queue;

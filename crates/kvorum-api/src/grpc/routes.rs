@@ -26,10 +26,12 @@ use crate::context::{accepts_status_token, header, outcome_of_early_refusal, req
 use crate::errors::Cause;
 use crate::grpc::go_retry::{GoCall, client_version, refuse_unserved};
 use crate::grpc::leaderless::{Candidate, Screened, StepAside};
+use crate::grpc::messages::Messages;
 use crate::grpc::received::Received;
 use crate::grpc::resuming::ResumingCall;
 use crate::grpc::service::{Service, Table};
 use crate::member::MemberApi;
+use crate::memory::stream_buffers::StreamBuffers;
 use crate::memory::write_budget::{Arriving, WriteBudget};
 use crate::memory::{Admitted, ClientMemory};
 use crate::methods::{MethodInfo, Shape, Start, Traced, describe};
@@ -638,12 +640,22 @@ impl Routes {
         match found {
             Some((table, method)) => {
                 let is_write = method.is_write;
-                let request = request.map(|body| match &self.listener.grpc.0.writes {
-                    Some(budget) if method.counts_body() => {
-                        Received::Write(Arriving::of_message(body, budget))
-                    }
-                    _ => Received::Wire(body),
-                });
+                let request =
+                    request.map(
+                        |body| match (&self.listener.grpc.0.writes, &self.listener.memory) {
+                            (Some(budget), _) if method.counts_body() => {
+                                Received::Write(Arriving::of_message(body, budget))
+                            }
+                            (_, Some(memory))
+                                if method.is_listed() && method.shape == Shape::Bidirectional =>
+                            {
+                                let messages =
+                                    Messages::new(StreamBuffers::new(memory), table.intake(method).bytes_max);
+                                Received::Stream(body, Box::new(messages))
+                            }
+                            _ => Received::Wire(body),
+                        },
+                    );
                 if let Some(aside) = &self.listener.grpc.0.aside
                     && aside.concerns(method, request.headers())
                 {

@@ -156,6 +156,11 @@ impl Objects {
         self.waiting.extend_from_slice(bytes);
     }
 
+    /// The size of what was pushed, and not returned yet.
+    pub(super) fn waiting_bytes(&self) -> usize {
+        self.waiting.len()
+    }
+
     /// Returns the next complete object without validating its content, or `None` if more input is needed.
     ///
     /// # Errors

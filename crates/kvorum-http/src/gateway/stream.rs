@@ -8,6 +8,7 @@ use http::Response;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use kvorum_api::memory::budget::{Budget, Held, Reserved};
+use kvorum_api::memory::stream_buffers::StreamBuffers;
 use kvorum_api::memory::{ClientMemory, PIECE_BYTES, encodings};
 use serde_json::json;
 use tokio::sync::{mpsc, oneshot};
@@ -195,8 +196,9 @@ impl Gateway {
             source => {
                 let (requests, receiver) = mpsc::channel(REQUESTS_WAITING_MAX);
                 let reading = method.clone();
+                let buffers = StreamBuffers::new(self.0.api.reads.memory());
                 tokio::spawn(async move {
-                    let read = read(source, &reading, &requests);
+                    let read = read(source, &reading, &requests, buffers);
                     tokio::select! {
                         result = read => if let Err(status) = result {
                             // Sending fails only if the response stream has already ended.
@@ -241,11 +243,17 @@ impl Gateway {
 }
 
 /// Parses requests and passes them to the service until the source ends.
-async fn read(source: Source, method: &Method, requests: &mpsc::Sender<Bytes>) -> Result<(), Status> {
+async fn read(
+    source: Source,
+    method: &Method,
+    requests: &mpsc::Sender<Bytes>,
+    mut buffers: StreamBuffers,
+) -> Result<(), Status> {
     let mut objects = Objects::new(method.body_bytes_max);
     let mut source = source;
     while let Some(piece) = next_piece(&mut source).await? {
         objects.push(&piece);
+        buffers.fit(objects.waiting_bytes())?;
         while let Some(object) = objects.next()? {
             if requests.send(method.frame_of(&object)?).await.is_err() {
                 return Ok(());

@@ -4,10 +4,14 @@
 //! An authentication token is sent as `Sec-WebSocket-Protocol: Bearer, TOKEN`, because a web page cannot set other
 //! headers when it opens a websocket. [`crate::rest`] checks the `Origin` header before a request reaches this module.
 
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::stream::SplitSink;
+use futures_util::stream::{SplitSink, SplitStream};
 use futures_util::{SinkExt, StreamExt};
 use http::header::{
     CONNECTION, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL, SEC_WEBSOCKET_VERSION,
@@ -21,6 +25,7 @@ use hyper_util::rt::TokioIo;
 use kvorum_api::activity::for_same_client;
 use kvorum_api::context::credentials::BEARER;
 use kvorum_api::memory::PIECE_BYTES;
+use kvorum_api::memory::stream_buffers::StreamBuffers;
 use kvorum_api::methods::request_limits::STREAMED_BYTES_MAX;
 use tokio::sync::mpsc;
 use tokio_tungstenite::WebSocketStream;
@@ -29,6 +34,7 @@ use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 use tokio_tungstenite::tungstenite::protocol::frame::Frame;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::{CloseCode, Data, OpCode};
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Message, Role, WebSocketConfig};
+use tokio_util::io::InspectReader;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::metadata::MetadataValue;
@@ -38,8 +44,10 @@ use super::{Caller, Gateway, Method};
 
 /// A longer message is sent in fragments, because the websocket library keeps a buffer of its largest frame.
 const FRAGMENT_BYTES: usize = 16 * 1024;
-/// The largest message of a client. The library reads it whole before its sender is checked, and outside of the memory for uploads.
+/// The largest message of a client. The library reads it whole before its sender is checked.
 const MESSAGE_BYTES_MAX: usize = 2 * STREAMED_BYTES_MAX;
+/// Opcode, length and mask of a client's ping or pong.
+const CONTROL_HEADER_BYTES: usize = 6;
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A valid request to open a websocket.
@@ -96,10 +104,13 @@ impl Upgrade {
                     .read_buffer_size(PIECE_BYTES)
                     .max_message_size(Some(bytes_max))
                     .max_frame_size(Some(bytes_max));
-                let socket =
-                    WebSocketStream::from_raw_socket(TokioIo::new(upgraded), Role::Server, Some(config))
-                        .await;
-                serve_websocket(&gateway, &method, caller, socket).await;
+                let arrived = Arc::<AtomicUsize>::default();
+                let counter = arrived.clone();
+                let count: Count =
+                    Box::new(move |bytes| _ = counter.fetch_add(bytes.len(), Ordering::Relaxed));
+                let counted = InspectReader::new(TokioIo::new(upgraded), count);
+                let socket = WebSocketStream::from_raw_socket(counted, Role::Server, Some(config)).await;
+                serve_websocket(&gateway, &method, caller, socket, &arrived).await;
             }
         }));
         response
@@ -128,26 +139,63 @@ fn token_of(protocols: &HeaderValue) -> Option<HeaderValue> {
     token.trim().parse().ok()
 }
 
-type Socket = WebSocketStream<TokioIo<hyper::upgrade::Upgraded>>;
+type Count = Box<dyn FnMut(&[u8]) + Send>;
+type Socket = WebSocketStream<InspectReader<TokioIo<hyper::upgrade::Upgraded>, Count>>;
+
+/// Why a member stops reading a websocket.
+enum Unread {
+    Socket(SocketError),
+    /// The buffers for a message have found no memory.
+    Refused(Status),
+}
+
+/// Passes the client's messages on until it closes the websocket. `arrived` counts the bytes that the socket reads.
+async fn listen(
+    mut from_client: SplitStream<Socket>,
+    arrived: &AtomicUsize,
+    mut buffers: StreamBuffers,
+    pieces: mpsc::Sender<Bytes>,
+) -> Result<(), Unread> {
+    loop {
+        // The library shows nothing of a message until it is complete, so its size is known only from the socket.
+        let next = poll_fn(|context| {
+            let polled = from_client.poll_next_unpin(context);
+            match buffers.fit(arrived.load(Ordering::Relaxed)) {
+                Ok(()) => polled.map(|message| message.transpose().map_err(Unread::Socket)),
+                Err(status) => Poll::Ready(Err(Unread::Refused(status))),
+            }
+        });
+        let piece: Bytes = match next.await? {
+            Some(Message::Text(text)) => text.into(),
+            Some(Message::Binary(bytes)) => bytes,
+            Some(Message::Close(_)) | None => return Ok(()),
+            // The library answers pings. They can stand between the fragments of a message.
+            Some(control) => {
+                let others = arrived
+                    .load(Ordering::Relaxed)
+                    .saturating_sub(CONTROL_HEADER_BYTES + control.len());
+                arrived.store(others, Ordering::Relaxed);
+                continue;
+            }
+        };
+        arrived.store(0, Ordering::Relaxed);
+        // An error means that the call accepts no more requests. Keep reading, so that a close still ends the call.
+        let _ = pieces.send(piece).await;
+    }
+}
 
 /// Runs one gRPC call over a websocket. Closing the websocket ends the call, and vice versa.
-async fn serve_websocket(gateway: &Gateway, method: &Method, caller: Caller, socket: Socket) {
-    let (to_client, mut from_client) = socket.split();
+async fn serve_websocket(
+    gateway: &Gateway,
+    method: &Method,
+    caller: Caller,
+    socket: Socket,
+    arrived: &AtomicUsize,
+) {
+    let (to_client, from_client) = socket.split();
     let (pieces, source) = mpsc::channel(1);
-    let listening = async {
-        while let Some(message) = from_client.next().await {
-            let piece: Bytes = match message? {
-                Message::Text(text) => text.into(),
-                Message::Binary(bytes) => bytes,
-                Message::Close(_) => break,
-                // The websocket library handles pings, pongs and raw frames.
-                Message::Ping(_) | Message::Pong(_) | Message::Frame(_) => continue,
-            };
-            // An error means that the call accepts no more requests. Keep reading, so that a close still ends the call.
-            let _ = pieces.send(piece).await;
-        }
-        Ok::<(), SocketError>(())
-    };
+    let buffers = StreamBuffers::new(gateway.0.api.reads.memory());
+    let listening = listen(from_client, arrived, buffers, pieces);
     let mut client = Client(to_client);
     let answering = async {
         if let Err(status) = client.answer(gateway, method, caller, source).await
@@ -166,14 +214,20 @@ async fn serve_websocket(gateway: &Gateway, method: &Method, caller: Caller, soc
         heard = listening => heard,
         () = answering => return,
     };
-    if let Err(SocketError::Capacity(error)) = heard {
-        let close = CloseFrame {
-            code: CloseCode::Size,
-            reason: format!("{error}; send a large request with POST").into(),
-        };
-        // The connection ends anyway, also if the client does not read.
-        let _ = tokio::time::timeout(CLOSE_TIMEOUT, client.0.send(Message::Close(Some(close)))).await;
-    }
+    let (code, reason) = match heard {
+        Err(Unread::Socket(SocketError::Capacity(error))) => (
+            CloseCode::Size,
+            format!("{error}; send a large request with POST"),
+        ),
+        Err(Unread::Refused(status)) => (CloseCode::Again, status.message().to_owned()),
+        Ok(()) | Err(Unread::Socket(_)) => return,
+    };
+    let close = CloseFrame {
+        code,
+        reason: reason.into(),
+    };
+    // The connection ends anyway, also if the client does not read.
+    let _ = tokio::time::timeout(CLOSE_TIMEOUT, client.0.send(Message::Close(Some(close)))).await;
 }
 
 /// The sending half of the websocket.

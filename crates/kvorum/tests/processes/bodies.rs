@@ -12,17 +12,18 @@ use futures_util::future::join_all;
 use futures_util::{Stream, StreamExt, stream};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
-use hyper::client::conn::http2::handshake;
+use hyper::client::conn::http2::{SendRequest, handshake};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use kvorum_api::methods::{METHODS, MethodInfo};
 use prost::encoding::{WireType, encode_key, encode_varint};
 use prost_reflect::{DescriptorPool, FieldDescriptor, Kind, MessageDescriptor};
+use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::cluster::{Cluster, Member, PATIENCE};
 use crate::http::request;
-use crate::program::run;
+use crate::program::{eventually, run};
 
 /// A body that repeats its middle part until it is as large as the route permits.
 type Pattern = [&'static str; 3];
@@ -210,6 +211,68 @@ async fn many_expanding_bodies_at_once_stay_within_the_limit_of_a_container() {
     assert!(peak <= 2 * BUDGET_MIB, "peak of {peak} MiB");
 }
 
+#[tokio::test]
+#[ignore = "a long round: .ci/run long"]
+async fn unfinished_messages_of_streams_count_until_they_are_refused() {
+    const CONNECTIONS: usize = 900;
+    /// So many requests of a connection are always admitted.
+    const STREAMS: usize = 4;
+    let object = Bytes::from(format!("{{\"\":\"{}", "a".repeat(120_000)));
+    let message = framed(&field(1, &field(1, &[b'a'; 65_000]))).slice(..65_000);
+    for (path, kind, beginning) in [
+        ("/v3/watch", "application/json", &object),
+        ("/etcdserverpb.Watch/Watch", "application/grpc", &message),
+    ] {
+        let (cluster, _) = member_with_users().await;
+        let (member, mut open) = (&cluster.members[0], Vec::new());
+        for _ in 0..CONNECTIONS {
+            let mut sender = connect(&member.client).await;
+            for _ in 0..STREAMS {
+                let frames: Frames = Box::pin(data(beginning.clone()).chain(stream::pending()));
+                let request = hyper::Request::post(format!("http://{}{path}", member.client));
+                let request = request.header("content-type", kind).body(StreamBody::new(frames));
+                open.push(tokio::spawn(sender.send_request(request.unwrap())));
+            }
+        }
+        check_refusals_and_peak(member, path).await;
+    }
+
+    let (cluster, _) = member_with_users().await;
+    let (member, mut open) = (&cluster.members[0], Vec::new());
+    for _ in 0..CONNECTIONS {
+        let stream = TcpStream::connect(&member.client).await.unwrap();
+        let opened = tokio_tungstenite::client_async("ws://localhost/v3/watch", stream).await;
+        let mut socket = opened.unwrap().0.into_inner();
+        // A first fragment, and most of the next one. The mask is zero.
+        let frame = |kind: u8| {
+            [
+                &[kind, 0xff][..],
+                &(object.len() as u64).to_be_bytes(),
+                &[0; 4],
+                &object,
+            ]
+            .concat()
+        };
+        // The member may refuse them before they are written.
+        let _ = socket
+            .write_all(&[&frame(1), &frame(0)[..object.len()]].concat())
+            .await;
+        open.push(socket);
+    }
+    check_refusals_and_peak(member, "websockets").await;
+}
+
+async fn check_refusals_and_peak(member: &Member, name: &str) {
+    eventually(&format!("{name}: a stream is refused"), PATIENCE, async || {
+        let (_, page) = request("GET", &member.client, "/metrics", b"").await.ok()?;
+        (!page.contains("kvorum_requests_refused_total 0\n")).then_some(())
+    })
+    .await;
+    let peak = peak_mib(member);
+    println!("{name}: peak of {peak} MiB");
+    assert!(peak <= 2 * BUDGET_MIB, "{name}: peak of {peak} MiB");
+}
+
 /// A member with authentication, and the token of its administrator.
 async fn member_with_users() -> (Cluster, String) {
     let cluster = Cluster::start(1, &[&format!("--memory-budget={BUDGET_MIB}MiB")]).await;
@@ -371,6 +434,20 @@ fn framed(message: &[u8]) -> Bytes {
 
 type Frames = Pin<Box<dyn Stream<Item = Result<Frame<Bytes>, Infallible>> + Send>>;
 
+fn data(bytes: Bytes) -> impl Stream<Item = Result<Frame<Bytes>, Infallible>> {
+    stream::iter([Ok(Frame::data(bytes))])
+}
+
+async fn connect(address: &str) -> SendRequest<StreamBody<Frames>> {
+    let socket = TcpStream::connect(address).await.unwrap();
+    socket.set_nodelay(true).unwrap();
+    let (sender, connection) = handshake(TokioExecutor::new(), TokioIo::new(socket))
+        .await
+        .unwrap();
+    tokio::spawn(connection);
+    sender
+}
+
 impl Probe {
     async fn check(&self, member: &Member, token: Option<&str>) {
         let beginning = String::from_utf8_lossy(&self.body[..60]);
@@ -390,13 +467,7 @@ impl Probe {
 
     /// Returns whether the request is refused, and the size of the response.
     async fn send(&self, address: &str, token: Option<&str>) -> (bool, usize) {
-        let socket = TcpStream::connect(address).await.unwrap();
-        socket.set_nodelay(true).unwrap();
-        let (mut sender, connection) = handshake(TokioExecutor::new(), TokioIo::new(socket))
-            .await
-            .unwrap();
-        tokio::spawn(connection);
-
+        let mut sender = connect(address).await;
         let (method, path) = self.route.split_once(' ').unwrap();
         let kind = if self.is_grpc {
             "application/grpc"
@@ -408,7 +479,6 @@ impl Probe {
             .uri(format!("http://{address}{path}"))
             .header("content-type", kind)
             .header("content-length", self.body.len());
-        let data = |bytes: Bytes| stream::iter([Ok(Frame::data(bytes))]);
         let frames: Frames = match token {
             Some(token) => {
                 request = request.header("authorization", token);
