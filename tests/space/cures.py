@@ -14,18 +14,19 @@ PREFIX = "/apps/sessions/"
 KEYS_PER_TXN = 1000
 LEASE = 7
 MIB = 1 << 20
-# The culprit is deleted, or its lease is revoked; or it is deleted after it has filled a store without a soft quota.
+# The culprit is deleted in portions, or its lease is revoked; or it is deleted at once, after it has filled a store without a soft quota.
 CURES = ("delete", "lease", "full")
 
 
 class BulkStore(Store):
-    """One member whose requests wait for as long as the deletion of millions of keys takes."""
+    """One member for millions of keys. If it `is_patient`, its requests wait for as long as their deletion at once takes."""
 
-    def __init__(self, plan: Plan, quota_bytes: int) -> None:
+    def __init__(self, plan: Plan, quota_bytes: int, is_patient: bool) -> None:
         super().__init__(plan, quota_bytes, size=1)
+        self.timeouts = [f"--request-timeout={FILL_PATIENCE_S}s"] if is_patient else []
 
     def command(self, n: int) -> list[str]:
-        return [*super().command(n), f"--max-txn-ops={KEYS_PER_TXN}", f"--request-timeout={FILL_PATIENCE_S}s"]
+        return [*super().command(n), f"--max-txn-ops={KEYS_PER_TXN}", *self.timeouts]
 
     def do(self, *words: str) -> str:
         outcome = self.kvorum(*words, f"--timeout={FILL_PATIENCE_S}s")
@@ -62,7 +63,7 @@ def reopen_full_store(store: BulkStore) -> None:
 
 
 def check(cure: str, plan: Plan) -> str:
-    with BulkStore(plan, plan.soft_quota_bytes * 5 // 4) as store:
+    with BulkStore(plan, plan.soft_quota_bytes * 5 // 4, is_patient=cure != "delete") as store:
         call(store.client(0), "lease/grant", {"ID": LEASE, "TTL": 86400})
         if cure == "full":
             reopen_full_store(store)
@@ -74,6 +75,8 @@ def check(cure: str, plan: Plan) -> str:
         with Application(lambda number: store.put(f"/apps/quiet/{number}"), pause_s=0.2) as quiet:
             if cure == "lease":
                 store.do("lease", "revoke", f"{LEASE:x}")
+            elif cure == "delete":
+                store.do("del", PREFIX, "--prefix", "--yes", "--in-portions", "--keep-history")
             else:
                 store.do("del", PREFIX, "--prefix", "--yes")
             before = quiet.successes

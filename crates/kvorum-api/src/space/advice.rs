@@ -63,7 +63,8 @@ pub fn cure(prefix: &pb::MainPrefix, revision: i64) -> String {
         )
     } else {
         format!(
-            "stop the client that fills {path}, delete the keys that you do not need, and then wait for a compaction, or run \
+            "stop the client that fills {path}, and delete the keys that you do not need, if they are millions with \
+             `kvorum del --prefix PREFIX --in-portions --keep-history`; then wait for a compaction, or run \
              `kvorum compact REVISION --physical` with the newest revision"
         )
     }

@@ -15,6 +15,7 @@ use kvorum_client::proto::etcd;
 use kvorum_client::{Client, ErrorKind, prefix_range};
 use serde_json::json;
 
+use self::portions::History;
 use crate::inspect::guard;
 use crate::range::{RangeArgs, note_folder};
 use crate::{ClientArgs, LONG_TIMEOUT, Output, TIMEOUT, bytes, neighbours, run_client};
@@ -42,6 +43,9 @@ pub struct DelArgs {
     /// Free a full disk: delete in portions that fit, and compact after each. This is not atomic, and discards the history of all keys
     #[arg(long, conflicts_with = "prev_kv")]
     in_portions: bool,
+    /// Do not compact after each portion. Use this for millions of keys, whose deletion at once would hold up all other writes
+    #[arg(long, requires = "in_portions")]
+    keep_history: bool,
     /// Do not ask on a terminal before deleting a prefix, and accept a prefix such as `app` that selects `apple/` as well as `app/`
     #[arg(short, long)]
     yes: bool,
@@ -158,9 +162,14 @@ async fn delete_in_portions(
     request: etcd::DeleteRangeRequest,
 ) -> Result<(), Failure> {
     let client = client.with_timeout(args.client.timeout.unwrap_or(LONG_TIMEOUT));
-    let deleted = portions::delete(&client, request).await?;
+    let history = if args.keep_history {
+        History::Kept
+    } else {
+        History::Discarded
+    };
+    let deleted = portions::delete(&client, request, history).await?;
     let compacted = if deleted.is_compacted { deleted.revision } else { 0 };
-    if !deleted.is_compacted {
+    if !deleted.is_compacted && history == History::Discarded {
         let hint = format!(
             "no key matches, so the history was kept; to finish an interrupted deletion, run `kvorum compact {} --physical`, \
              which discards the history of all keys",

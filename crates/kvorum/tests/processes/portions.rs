@@ -101,8 +101,9 @@ async fn portions_need_the_permission_to_compact_and_a_second_run_finishes_the_f
     let refused = kvorum("del --prefix k/ --in-portions --user app:a").await;
     refused.failed(1, &["nothing was deleted", "permission denied"]);
 
-    // A run that is interrupted before its last compaction leaves this state.
-    assert_eq!(kvorum("del k/1 --user app:a").await.stdout, "1\n");
+    // A run that is interrupted before its last compaction leaves this state, too.
+    let kept = kvorum("del --prefix k/ --in-portions --keep-history --user app:a").await;
+    assert_eq!((&*kept.stdout, &*kept.stderr), ("1\n", ""));
     let again = kvorum("del --prefix k/ --in-portions --user root:r").await;
     assert_eq!(again.stdout, "0\n");
     assert!(again.stderr.contains("kvorum compact 3 --physical"), "{again:?}");

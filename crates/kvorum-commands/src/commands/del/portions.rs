@@ -1,4 +1,4 @@
-//! Deletes a range on a full disk: a few keys at a time, each time with a compaction that frees their space.
+//! Deletes a range a few keys at a time, so that other writes go on. On a full disk, a compaction frees the space of each portion.
 //!
 //! The only state is in the store, so a second run finishes an interrupted one. If no key is left, only the last compaction
 //! is missing. That is left to the user, because a mistyped prefix looks the same.
@@ -24,6 +24,13 @@ const KEY_OVERHEAD_BYTES: usize = 24;
 const PAUSE: Duration = Duration::from_millis(250);
 const PATIENCE: Duration = Duration::from_secs(60);
 
+/// What becomes of the history of all keys.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum History {
+    Kept,
+    Discarded,
+}
+
 /// What a run has done.
 pub(super) struct Deleted {
     pub(super) keys: i64,
@@ -39,8 +46,12 @@ struct Portion {
     bytes: usize,
 }
 
-/// Deletes the range of `request`, and discards the history of all keys. Does nothing if the range is empty.
-pub(super) async fn delete(client: &Client, request: DeleteRangeRequest) -> Result<Deleted, Failure> {
+/// Deletes the range of `request`. Does nothing if the range is empty.
+pub(super) async fn delete(
+    client: &Client,
+    request: DeleteRangeRequest,
+    history: History,
+) -> Result<Deleted, Failure> {
     let counting = RangeRequest {
         count_only: true,
         ..keys_of(&request)
@@ -49,26 +60,30 @@ pub(super) async fn delete(client: &Client, request: DeleteRangeRequest) -> Resu
     let mut deleted = Deleted {
         keys: 0,
         revision: revision(counted.header.as_ref()),
-        is_compacted: counted.count > 0,
+        is_compacted: counted.count > 0 && history == History::Discarded,
     };
     if counted.count == 0 {
         return Ok(deleted);
     }
 
     // A compaction comes first. It shows that the user may compact, and frees what an interrupted run has deleted.
-    compact(client, deleted.revision).await.map_err(|error| {
-        Failure::from(error).context("nothing was deleted, because the history cannot be compacted")
-    })?;
+    if deleted.is_compacted {
+        compact(client, deleted.revision).await.map_err(|error| {
+            Failure::from(error).context("nothing was deleted, because the history cannot be compacted")
+        })?;
+    }
 
     let steps = Steps::new("keys deleted", Some(counted.count as u64));
     let Err(error) = delete_all(client, request, steps, &mut deleted).await else {
         return Ok(deleted);
     };
-    let failure = if error.kind() == ErrorKind::NoSpace {
-        Failure::error("the disks have no room even for the deletion of one key")
-            .advise("see `kvorum status`, add space, and run the command again")
-    } else {
-        Failure::from(error).advise("run the command again to finish")
+    let no_room = Failure::error("the disks have no room even for the deletion of one key");
+    let failure = match (error.kind(), history) {
+        (ErrorKind::NoSpace, History::Kept) => no_room.advise("add space, or leave out --keep-history"),
+        (ErrorKind::NoSpace, History::Discarded) => {
+            no_room.advise("see `kvorum status`, add space, and run the command again")
+        }
+        _ => Failure::from(error).advise("run the command again to finish"),
     };
     Err(failure.context(&format!("stopped after {}", count(deleted.keys as u64, "key"))))
 }
@@ -91,7 +106,9 @@ async fn delete_all(
             }
             Err(error) => return Err(error),
         };
-        compact(client, deleted.revision).await?;
+        if deleted.is_compacted {
+            compact(client, deleted.revision).await?;
+        }
         steps.report(deleted.keys as u64);
         progress_at = Instant::now();
 
