@@ -41,8 +41,9 @@ impl LocalMember {
     /// # Errors
     /// Its settings cannot be read.
     pub async fn meant_by(tls: &TlsOptions) -> Result<Option<LocalMember>, Failure> {
-        let has_tls_options = tls.ca_file.is_some() || tls.cert_file.is_some() || tls.insecure_skip_verify;
-        if !member_settings::are_unused() || choice::default_address_answers(has_tls_options).await {
+        // With only a certificate of its own, the caller cannot verify a member that listens there.
+        let trusts_server = tls.ca_file.is_some() || tls.insecure_skip_verify;
+        if !member_settings::are_unused() || choice::default_address_answers(trusts_server).await {
             return Ok(None);
         }
         LocalMember::load(None).map(Some)
