@@ -7,6 +7,7 @@ import random
 import re
 import time
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from itertools import takewhile
 
 import pytest
@@ -200,6 +201,11 @@ def severity_by_doctor(demo):
     return "bad" if "critical" in severities else "warn" if severities else "good"
 
 
+def doctor_spares_running(demo, expected):
+    problems = {found["problem"] for found in findings_of(demo)}
+    return not any(f"{name} does not answer." in problems for name, shown in expected.items() if shown != "silent")
+
+
 def shows(page, expected, is_full):
     up = sum(shown not in ("silent", "waiting") for shown in expected.values())
     leaders = [name for name, shown in expected.items() if shown == "leader"]
@@ -257,6 +263,7 @@ def test_open_and_new_pages_agree_with_the_cluster_after_each_seeded_step(blank)
                 blank.open(url, interval=INTERVAL_MS)
                 took.append(check(since))
             blank.wait("the verdict of doctor", lambda: tone_of(blank) == severity_by_doctor(demo))
+            blank.wait("that doctor calls no running member down", partial(doctor_spares_running, demo, expected))
             blank.photograph(f"step-{number}-{step[0]}")
             blank.driver.get("about:blank")
             print(step, *(f"{seconds:.1f} s" for seconds in took))

@@ -528,7 +528,7 @@ fn full_table(answers: &[Answer], commits: &Commits, not_started: &[&v1::Member]
                 let state = match error {
                     Error::Rejected { .. } => "refuses",
                     // The full error is printed below the table.
-                    _ if is_from_member(error) => "running",
+                    _ if is_from_member(error) => "waiting",
                     _ => "unavailable",
                 };
                 rows.push(vec![name, answer.endpoint.clone(), state.to_owned()]);

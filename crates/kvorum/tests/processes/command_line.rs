@@ -155,5 +155,5 @@ async fn a_new_cluster_does_not_advise_a_restore_before_its_first_election() {
         table.contains("initial members") && !table.contains("restore"),
         "{table}"
     );
-    assert_eq!(row(&table, &member.client)[2], "running");
+    assert_eq!(row(&table, &member.client)[2], "waiting");
 }

@@ -121,8 +121,8 @@ async fn examine_cluster(args: &ClientArgs, client: &Client) -> Result<Examinati
     })
 }
 
-/// A member that waits, as with a damaged log or during a recovery, looks down to its peers. Its client port gives the reason.
-/// Returns the names of such members.
+/// A member looks down to its peers if it is partitioned, or waits, as with a damaged log or during a recovery. Its client port tells
+/// these apart. Returns the names of the members that wait.
 async fn add_own_reasons(args: &ClientArgs, checkup: &mut CheckupResponse) -> Result<Vec<String>, Failure> {
     let identity = args.identity()?;
     let members = &checkup.members;
@@ -140,6 +140,19 @@ async fn add_own_reasons(args: &ClientArgs, checkup: &mut CheckupResponse) -> Re
             .await
             .ok()?
             .pop()?;
+        if answer
+            .status
+            .as_ref()
+            .is_ok_and(|status| status.member_id == member.id)
+        {
+            finding.problem = format!("{} runs, but is cut off from other members.", member.name);
+            finding.cause = format!(
+                "It answers clients, but its peers cannot reach it at {}.",
+                member.peer_addresses.join(", ")
+            );
+            finding.advice = "Repair the network between the members.".to_owned();
+            return None;
+        }
         let refusal = answer.status.err().filter(status::is_from_member)?;
         finding.problem = format!("{} runs, but takes no part in the cluster.", member.name);
         finding.cause = user_message(&refusal.to_string()).to_owned();
