@@ -13,12 +13,16 @@ const MAGIC: &[u8; 3] = b"kvZ";
 /// A sender sees progress only when the buffers of its connection drain. If they stood for gigabytes, a receiver with a slow disk
 /// would seem stalled, and its leader would stop keeping the log for it.
 const RATIO_MAX: usize = 8;
+/// After a frame that has not shrunk, so many of its size are not tried. Encrypted values usually lie side by side.
+const UNTRIED_FRAMES: usize = 7;
 
 /// Compresses the frames of one transfer, which together shrink by at most [`RATIO_MAX`].
 #[derive(Debug, Default)]
 pub struct Compressor {
     /// The bytes of recent frames beyond that ratio. A frame that travels as it is makes up for them.
     excess_bytes: usize,
+    /// What may still travel without an attempt.
+    untried_bytes: usize,
 }
 
 impl Compressor {
@@ -26,10 +30,27 @@ impl Compressor {
     pub fn pack(&mut self, frame: Bytes) -> Bytes {
         let frame_bytes = frame.len();
         let sent = match self.excess_bytes < (RATIO_MAX - 1) * frame_bytes {
-            true => compress_frame(frame),
+            true => self.compress_if_promising(frame),
             false => frame,
         };
         self.excess_bytes = (self.excess_bytes + frame_bytes).saturating_sub(RATIO_MAX * sent.len());
+        sent
+    }
+
+    fn compress_if_promising(&mut self, frame: Bytes) -> Bytes {
+        let frame_bytes = frame.len();
+        if let Some(left) = self.untried_bytes.checked_sub(frame_bytes) {
+            self.untried_bytes = left;
+            return frame;
+        }
+        let sent = compress_frame(frame);
+        // Keys and headers shrink a little even among random values.
+        let has_shrunk = sent.len() < frame_bytes - frame_bytes / 16;
+        self.untried_bytes = if has_shrunk {
+            0
+        } else {
+            UNTRIED_FRAMES * frame_bytes
+        };
         sent
     }
 }
@@ -87,6 +108,15 @@ mod tests {
         let compressed = compress_frame(text.clone());
         assert!(compressed.len() < 100);
         assert_eq!(decompress_frame(compressed), Ok(text));
+    }
+
+    #[test]
+    fn compression_pauses_after_noise_and_resumes() {
+        let (mut random, mut compressor) = (Random::new(1), Compressor::default());
+        compressor.pack(frame((0..5000).map(|_| random.next() as u8)));
+        let text = frame(b"apiVersion: v1".iter().copied().cycle().take(5000));
+        let raw = (0..100).take_while(|_| compressor.pack(text.clone()) == text);
+        assert_eq!(raw.count(), UNTRIED_FRAMES);
     }
 
     #[test]
