@@ -20,6 +20,7 @@ const HASH_BYTES: u64 = 32;
 /// A file has a hash if it is that much longer than a multiple of this.
 const SECTOR_BYTES: u64 = 512;
 const READ_BYTES: u64 = 1 << 20;
+const REPORTED_BYTES: u64 = 64 << 10;
 /// The storage versions that may have the buckets and log entries that this crate knows. Older ones store no version.
 const STORAGE_VERSIONS: [&str; 3] = ["3.5.", "3.6.", "3.7."];
 
@@ -137,10 +138,7 @@ impl Database {
             status.hash = crc32c::crc32c_append(status.hash, name);
             self.reader.each(bucket, &mut |key, value| {
                 status.hash = crc32c::crc32c_append(crc32c::crc32c_append(status.hash, &key), &value);
-                read += (key.len() + value.len()) as u64;
-                if !progress(read, status.bytes) {
-                    return Err(Error::Cancelled);
-                }
+                self.note_read(&mut read, key.len() + value.len(), progress)?;
                 if name != schema::KEY {
                     return Ok(());
                 }
@@ -199,10 +197,7 @@ impl Database {
         let bucket = self.bucket(schema::KEY).expect("checked when it was opened");
         let (mut read, mut bump) = (0, 0);
         self.reader.each(bucket, &mut |key, value| {
-            read += (key.len() + value.len()) as u64;
-            if !progress(read, self.reader.bytes()) {
-                return Err(Error::Cancelled);
-            }
+            self.note_read(&mut read, key.len() + value.len(), progress)?;
             let place = Place::decode(&key)?;
             match schema::version(place, value)? {
                 Some(version) => visit(version)?,
@@ -211,6 +206,16 @@ impl Database {
             Ok(())
         })?;
         Ok(bump)
+    }
+
+    /// Adds a record to the bytes that were `read`. Most records are not reported, because each report reads the clock.
+    fn note_read(&self, read: &mut u64, bytes: usize, progress: Progress<'_>) -> Result<(), Error> {
+        let is_due = read.next_multiple_of(REPORTED_BYTES) < *read + bytes as u64;
+        *read += bytes as u64;
+        match !is_due || progress(*read, self.reader.bytes()) {
+            true => Ok(()),
+            false => Err(Error::Cancelled),
+        }
     }
 
     /// The users and roles.

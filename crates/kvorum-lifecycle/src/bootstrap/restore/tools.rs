@@ -10,7 +10,7 @@ use kvorum_options::MemberOptions;
 use kvorum_raft::Configuration;
 use sha2::{Digest, Sha256};
 
-use super::saved::{Saved, read_frames};
+use super::saved::{Saved, hash_beside, read_frames};
 use super::state::{State, invalid, is_of_etcd, new_store, step};
 use super::survivor::Survivor;
 use super::{Error, ErrorKind, Progress, SnapshotSummary, Source};
@@ -67,8 +67,12 @@ pub fn inspect(source: Source<'_>, progress: Progress<'_>) -> Result<SnapshotSta
         }
         Saved::Etcd(file) => {
             let database = Database::open(file.try_clone()?).map_err(invalid)?;
-            let sha256 = Database::check_hash(&file, &mut step("checking", progress)).map_err(invalid)?;
-            let status = database.status(&mut step("reading", progress)).map_err(invalid)?;
+            let (sha256, status) = hash_beside(
+                || Database::check_hash(&file, &mut |_, _| true),
+                || database.status(&mut step("checking", progress)),
+            )?;
+            // A wrong checksum is the cause of whatever the records show.
+            let (sha256, status) = (sha256.map_err(invalid)?, status.map_err(invalid)?);
             (
                 status.revision,
                 status.keys,
