@@ -82,10 +82,14 @@ impl NewFile {
 
     fn begin_writeback(&mut self) -> io::Result<()> {
         self.out.flush()?;
-        // Linux begins to write the pages, and keeps them because they are dirty. Ignore the error: the final sync writes them anyway.
+        // Linux begins to write the new pages, and keeps them because they are dirty. It frees the older ones that are on disk, so
+        // a large file needs little of the cache. Ignore the error: the final sync writes all pages anyway.
         #[cfg(target_os = "linux")]
         {
-            let Range { start, end } = self.waiting;
+            let (start, end) = (
+                self.waiting.start.saturating_sub(4 * WRITEBACK_BYTES),
+                self.waiting.end,
+            );
             let _ = rustix::fs::fadvise(
                 self.as_file(),
                 start,
