@@ -200,6 +200,16 @@ class Machine:
         if (served := {write.key: write.value for write in view.writes}) != data:
             raise WrongData(f"{self.name} serves wrong data: {served} instead of {data}")
 
+    def await_addresses(self) -> None:
+        """Waits until all members have published theirs. Before that, they find each other only with the flags of their first start."""
+
+        def attempt() -> None:
+            members = self.call("cluster/member/list", {"linearizable": True})["members"]
+            if not all(member.get("clientURLs") for member in members):
+                raise NotYet(f"the members are {members}")
+
+        self.wait("all members have published their addresses", attempt)
+
     def expect_voters(self, count: int) -> None:
         def attempt() -> None:
             listed = gateway.members(self.client_port)

@@ -217,6 +217,7 @@ class Recover(Procedure):
 
     def prepare_cluster(self, cluster: list[Machine]) -> None:
         self.save_snapshot_of(cluster)
+        self.victim.await_addresses()
         self.victim.write(LATEST)
         below_member = self.victim.data_dir / "member/kvorum/identity"
         self.identity = below_member if below_member.exists() else self.victim.data_dir / "identity"
