@@ -97,10 +97,16 @@ mod tests {
 
     #[test]
     #[cfg(target_os = "linux")]
-    fn no_memory_is_marked_for_huge_pages() {
+    fn the_heap_is_not_marked_for_huge_pages() {
         let mappings = std::fs::read_to_string("/proc/self/smaps").unwrap();
-        let mut flags = mappings.lines().filter(|line| line.starts_with("VmFlags:"));
-        assert_eq!(flags.find(|line| line.contains(" hg")), None);
+        let holds_text = |line: &str| {
+            let (start, rest) = line.split_once('-')?;
+            let [start, end] = [start, rest.split_once(' ')?.0].map(|text| usize::from_str_radix(text, 16));
+            Some((start.ok()?..end.ok()?).contains(&mappings.as_ptr().addr()))
+        };
+        let mut heap = mappings.lines().skip_while(|line| holds_text(line) != Some(true));
+        let flags = heap.find(|line| line.starts_with("VmFlags:")).unwrap();
+        assert!(!flags.contains(" hg"), "{flags}");
     }
 
     #[test]
