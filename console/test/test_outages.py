@@ -51,6 +51,7 @@ def test_lone_restarted_member_is_up_and_the_advice_is_to_start_the_others(blank
     demo.client("node-1").put({"lone": "1"})
     demo.act("kill", *demo.ports)
     demo.act("restart", "node-2")
+    demo.settled()
     blank.open(demo.console("node-2"))
     blank.sees("1 of 3 members up · no leader", ".summary")
     blank.sees("Start the missing members", ".findings")
