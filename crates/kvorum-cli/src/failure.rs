@@ -267,9 +267,11 @@ impl From<Error> for Failure {
                     None => Failure::error(message),
                 }
             }
-            Error::Compacted { .. } | Error::LeaseLost | Error::LockLost { .. } | Error::Protocol(_) => {
-                Failure::error(message)
-            }
+            Error::Compacted { .. }
+            | Error::LeaseLost
+            | Error::LockLost { .. }
+            | Error::Output(_)
+            | Error::Protocol(_) => Failure::error(message),
         }
     }
 }

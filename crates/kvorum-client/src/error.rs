@@ -51,6 +51,9 @@ pub enum Error {
     /// An endpoint or an option is malformed.
     #[error("{0}")]
     Config(String),
+    /// The caller's destination of a snapshot cannot be written, as on a full disk.
+    #[error("cannot write the snapshot: {0}")]
+    Output(String),
     /// An answer is invalid: the server uses another protocol, or there is a bug.
     #[error("unexpected answer: {0}")]
     Protocol(String),

@@ -38,7 +38,7 @@ pub enum ErrorKind {
     Unsupported,
     /// The answer is invalid.
     Protocol,
-    /// Another refusal. A later version may give it a kind of its own.
+    /// Another failure. A later version may give it a kind of its own.
     Other,
 }
 
@@ -92,6 +92,7 @@ impl Error {
             Error::LeaseLost => ErrorKind::LeaseLost,
             Error::LockLost { .. } => ErrorKind::LockLost,
             Error::Config(_) => ErrorKind::Invalid,
+            Error::Output(_) => ErrorKind::Other,
             Error::Protocol(_) => ErrorKind::Protocol,
         }
     }

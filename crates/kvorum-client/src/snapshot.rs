@@ -213,7 +213,7 @@ impl Client {
             let message = message.map_err(|status| unavailable(describe(&status)))?;
             let message = message.ok_or_else(|| Error::Protocol("the snapshot is incomplete".to_owned()))?;
             out.write_all(&message.blob)
-                .map_err(|error| Error::Config(format!("cannot write the snapshot: {error}")))?;
+                .map_err(|error| Error::Output(error.to_string()))?;
             bytes += message.blob.len() as u64;
             if remaining == Some(0) {
                 return match message.blob[..] == hash.finalize()[..] {

@@ -144,13 +144,17 @@ impl SnapshotSender {
                 let transfer = async {
                     let snapshot =
                         built.ok_or_else(|| Status::internal("no snapshot was built for this peer"))?;
+                    tracing::info!(peer = sender.net.shared.label(peer), "sending a snapshot");
                     sender
                         .transfer(message, snapshot, false, is_obsolete.clone())
                         .await
                 };
                 let ok = match peer_metrics.snapshots_sent.count(transfer).await {
                     _ if is_obsolete() => return,
-                    Ok(()) => true,
+                    Ok(()) => {
+                        tracing::info!(peer = sender.net.shared.label(peer), "sent a snapshot");
+                        true
+                    }
                     Err(status) => {
                         tracing::warn!(
                             peer = sender.net.shared.label(peer),

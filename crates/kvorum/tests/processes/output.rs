@@ -148,6 +148,9 @@ async fn commands_whose_output_fails_say_so_and_do_not_panic() {
         let said = "error: cannot write the output: no space left on device\n";
         assert!(ran.stderr.ends_with(said), "{args:?}: {ran:?}");
     }
+    let mut save = command(["snapshot", "save", "-", "--endpoints", &endpoint]);
+    save.stdout(full());
+    ran_with_stderr(save).await.failed(1, &["cannot write"]);
     // A reader that went away is no news; whether it got all that it wanted is not known.
     for (args, code) in reading
         .iter()

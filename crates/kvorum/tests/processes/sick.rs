@@ -295,6 +295,8 @@ async fn one_snapshot_is_enough_although_more_is_written_meanwhile_than_the_log_
     .await;
     link.limit(UNLIMITED);
 
+    leader.wait_for_log("sending a snapshot").await;
+    leader.wait_for_log("sent a snapshot").await;
     cluster.check_agreement().await;
     // The line about an install can appear later than its state, so the log is complete only after a stop.
     let member = &mut cluster.members[2];

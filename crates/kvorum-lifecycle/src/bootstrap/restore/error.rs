@@ -122,13 +122,14 @@ impl From<io::Error> for Error {
 
 impl From<SnapshotError> for Error {
     fn from(error: SnapshotError) -> Error {
-        let kind = match error {
-            SnapshotError::Format { .. } | SnapshotError::FeatureLevel { .. } => ErrorKind::Invalid,
-            // The snapshot is not at fault, so the message must not call it invalid.
-            SnapshotError::Store(error) => return ErrorKind::Target.caused_by(Cause::Store(error)),
-            _ => ErrorKind::Damaged,
-        };
-        kind.caused_by(Cause::Snapshot(error))
+        // Only a damaged snapshot is called invalid, because saving it again cures nothing else.
+        match error {
+            SnapshotError::Format { .. } | SnapshotError::FeatureLevel { .. } => {
+                ErrorKind::Invalid.because(error)
+            }
+            SnapshotError::Store(error) => ErrorKind::Target.caused_by(Cause::Store(error)),
+            _ => ErrorKind::Damaged.caused_by(Cause::Snapshot(error)),
+        }
     }
 }
 
@@ -157,5 +158,12 @@ mod tests {
         let error = Error::from(SnapshotError::Store(StoreError::NoSpace));
         assert_eq!(error.kind(), ErrorKind::Target);
         assert_eq!(error.to_string(), StoreError::NoSpace.to_string());
+    }
+
+    #[test]
+    fn a_snapshot_of_a_newer_version_asks_only_for_an_upgrade() {
+        let error = Error::from(SnapshotError::FeatureLevel { found: 12, known: 11 });
+        assert_eq!(error.kind(), ErrorKind::Invalid);
+        assert!(error.to_string().ends_with("upgrade kvorum"), "{error}");
     }
 }
