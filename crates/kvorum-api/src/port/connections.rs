@@ -183,7 +183,7 @@ impl Http1Connection {
 }
 
 impl Activity {
-    fn new(host: Option<IpAddr>, is_handshaking: bool) -> Self {
+    pub(super) fn new(host: Option<IpAddr>, is_handshaking: bool) -> Self {
         Activity {
             host,
             came: Instant::now(),

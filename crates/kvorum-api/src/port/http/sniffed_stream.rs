@@ -141,7 +141,13 @@ impl AsyncRead for SniffedStream {
             let count = buffer.remaining().min(sniffed.filled - sniffed.taken);
             buffer.put_slice(&sniffed.head[sniffed.taken..sniffed.taken + count]);
             sniffed.taken += count;
-            sniffed.headers.iter().for_each(|activity| activity.note_bytes());
+            if let Some(activity) = &sniffed.headers {
+                activity.note_bytes();
+                // The next flush reads ahead again, so without this a large body would arrive in pieces of the size of `head`.
+                if buffer.remaining() > 0 {
+                    let _ = Pin::new(&mut sniffed.stream).poll_read(context, buffer)?;
+                }
+            }
             return Poll::Ready(Ok(()));
         }
         while let Some(filter) = &mut sniffed.authority {
@@ -206,5 +212,33 @@ impl AsyncWrite for SniffedStream {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncWriteExt;
+    use tokio::net::UnixStream;
+
+    use super::*;
+    use crate::port::sockets::Connection;
+
+    #[tokio::test]
+    async fn reading_ahead_does_not_shorten_the_reads_of_a_body() {
+        let (mut client, accepted) = UnixStream::pair().unwrap();
+        let sent: Vec<u8> = (0..4000).map(|n| n as u8).collect();
+        client.write_all(&sent).await.unwrap();
+        let stream = QueueLimited::new(Connection::Unix(accepted), Arc::default());
+        let (mut sniffed, _) = SniffedStream::first_bytes(stream, Duration::from_secs(60))
+            .await
+            .unwrap();
+        sniffed.headers = Some(Arc::new(Activity::new(None, false)));
+
+        for expected in sent.chunks(1000) {
+            let mut buffer = [0; 1000];
+            let bytes = sniffed.read(&mut buffer).await.unwrap();
+            assert_eq!(&buffer[..bytes], expected);
+            sniffed.flush().await.unwrap();
+        }
     }
 }
