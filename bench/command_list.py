@@ -119,8 +119,10 @@ def run(command: str, system: System, keeps_output: bool = False) -> bytes:
     environment = os.environ | {
         "KVORUM_ENDPOINTS": cluster.endpoints(),
         "ETCDCTL_ENDPOINTS": cluster.endpoints(),
-        "ETCDCTL_COMMAND_TIMEOUT": f"{COMMAND_TIMEOUT}s",
     }
+    if name == "etcdctl":
+        # etcd's `get` ignores the variable for this flag.
+        arguments.insert(0, f"--command-timeout={COMMAND_TIMEOUT}s")
     ran = subprocess.run(
         [*system.programs[name], *arguments],
         check=False,
