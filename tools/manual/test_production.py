@@ -88,6 +88,8 @@ class Production(unittest.TestCase):
 
         # A busy machine may need a second `doctor`, but no attempt may come before the members read the verification.
         self.assertNotIn("backup-unverified", "".join(terminal.outputs))
+        # The page abbreviates the plan of the dry run, which must not warn that a setting would be lost.
+        self.assertNotIn("warning: the setting", "".join(terminal.outputs))
 
         # What the page says beside its commands.
         secrets = "cat certs/* *.password backup.key | sha256sum"
