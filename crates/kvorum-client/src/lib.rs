@@ -168,8 +168,8 @@ pub mod proto {
     pub use kvorum_proto::{EtcdError, Reason, has_form_of_api_token};
 }
 
-/// Largest answer that is accepted, in bytes: a server's memory limit for unary answers, plus headers.
-const MESSAGE_BYTES_MAX: usize = 513 << 20;
+/// Largest answer that is accepted, in bytes. It is gRPC's own limit, because a member streams answers of any size up to it.
+const MESSAGE_BYTES_MAX: usize = u32::MAX as usize;
 /// Longest time limit of [`Client::with_timeout`], so that a deadline cannot overflow.
 const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 /// How often the time of an attempt doubles at most.

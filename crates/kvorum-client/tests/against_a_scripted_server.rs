@@ -436,6 +436,36 @@ async fn the_deadline_ends_a_call_with_what_is_known() {
 }
 
 #[tokio::test]
+#[ignore = "a long round: .ci/run long"]
+async fn a_list_may_exceed_the_memory_that_a_member_has_for_answers() {
+    let record = mvcc::KeyValue {
+        value: vec![0; 1 << 20].into(),
+        ..Default::default()
+    };
+    let list = etcd::RangeResponse {
+        kvs: vec![record; 520],
+        ..Default::default()
+    };
+    let (_server, address) = Server::start(Script {
+        ranges: [Ok(list)].into(),
+        ..Default::default()
+    })
+    .await;
+    let client = Client::new(Options {
+        endpoints: vec![address],
+        timeout: 12 * LONG,
+        attempt_timeout: 12 * LONG,
+        ..Options::default()
+    });
+    let request = etcd::RangeRequest {
+        key: "a".into(),
+        range_end: "b".into(),
+        ..Default::default()
+    };
+    assert_eq!(client.unwrap().range(request).await.unwrap().kvs.len(), 520);
+}
+
+#[tokio::test]
 async fn a_count_may_take_longer_than_the_first_attempt() {
     let counted = etcd::RangeResponse {
         count: 7,
