@@ -18,8 +18,10 @@ use kvorum_model::shell;
 use crate::inspect::words;
 use crate::{Output, bytes, key, revision_failure};
 
-/// Number of records per request when a range is printed.
-const PAGE_RECORDS: i64 = 1000;
+/// Number of records in the first page of a range. It is small, because their sizes are unknown.
+const FIRST_RECORDS: i64 = 128;
+/// Number of keys in each page of a range that is read without values.
+const PAGE_KEYS: i64 = 8192;
 
 /// Time limit of the search for keys below a missing key.
 const HINT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -202,7 +204,11 @@ pub(crate) async fn pages(
     let mut readable_count = None;
     let mut later_parts = Vec::new().into_iter();
     loop {
-        request.limit = left.min(PAGE_RECORDS);
+        request.limit = left.min(if request.keys_only {
+            PAGE_KEYS
+        } else {
+            FIRST_RECORDS
+        });
         let asked = request.revision;
         let answer = match client.range(request.clone()).await {
             Ok(answer) => answer,
@@ -229,15 +235,45 @@ pub(crate) async fn pages(
         })?;
         is_first = false;
         left -= answer.kvs.len() as i64;
-        match answer.kvs.last() {
-            _ if left <= 0 => return Ok(()),
-            Some(last) if answer.more => request.key = [last.key.as_ref(), &[0]].concat().into(),
-            _ => match later_parts.next() {
-                Some(part) => (request.key, request.range_end) = part,
-                None => return Ok(()),
-            },
+        if let Some(last) = answer.kvs.last().filter(|_| answer.more && left > 0) {
+            request.key = [last.key.as_ref(), &[0]].concat().into();
+            if request.keys_only {
+                continue;
+            }
+            left -= stream_rest(client, &request, left, &mut take).await?;
+        }
+        match later_parts.next() {
+            Some(part) if left > 0 => (request.key, request.range_end) = part,
+            _ => return Ok(()),
         }
     }
+}
+
+/// Reads at most `limit` records of a range as an export, and returns their number. Unlike a range request, an export
+/// bounds its pages in bytes, and the member reads the next page while this one is printed.
+async fn stream_rest(
+    client: &Client,
+    request: &etcd::RangeRequest,
+    limit: i64,
+    take: &mut impl FnMut(Page<'_>) -> Result<(), Failure>,
+) -> Result<i64, Failure> {
+    let range = (request.key.clone(), request.range_end.clone());
+    let mut export = client.export(range, request.revision, request.serializable);
+    let mut taken = 0;
+    while taken < limit {
+        let mut kvs = match export.next().await {
+            Ok(Some(kvs)) => kvs,
+            Ok(None) => break,
+            Err(error) => return Err(revision_failure(client, request.revision, error).await),
+        };
+        kvs.truncate((limit - taken) as usize);
+        taken += kvs.len() as i64;
+        take(Page {
+            first_of: None,
+            kvs: &kvs,
+        })?;
+    }
+    Ok(taken)
 }
 
 /// Prints a range page by page. The JSON output is one object.

@@ -12,11 +12,6 @@ use super::record::ExportLine;
 use crate::escape;
 use crate::failure::Failure;
 
-/// Splits `a/b/c` into `a/`, `b/` and `c`.
-fn parts(key: &[u8]) -> Vec<&[u8]> {
-    key.split_inclusive(|byte| *byte == b'/').collect()
-}
-
 /// Prints the tree, one key after the other.
 pub struct Tree {
     json: bool,
@@ -49,15 +44,17 @@ impl Tree {
     }
 
     fn key(&mut self, out: &mut dyn Write, key: &[u8]) -> Result<(), Failure> {
-        let parts = parts(key);
-        let (name, above) = parts.split_last().expect("no key is empty");
-        let shared = above
-            .iter()
-            .zip(&self.directories)
-            .take_while(|(a, b)| *a == b)
-            .count();
+        // The parts of `a/b/c` are `a/`, `b/` and `c`. The last one is the name, even if it ends with a slash.
+        let (mut rest, mut shared) = (key, 0);
+        while let Some(directory) = self.directories.get(shared)
+            && let Some(below @ [_, ..]) = rest.strip_prefix(directory.as_slice())
+        {
+            (rest, shared) = (below, shared + 1);
+        }
         self.leave(out, shared)?;
-        for directory in &above[shared..] {
+        let mut parts = rest.split_inclusive(|byte| *byte == b'/');
+        let name = parts.next_back().expect("no key is empty");
+        for directory in parts {
             self.entry(out, directory)?;
             if self.json {
                 out.write_all(b",\"children\":[")?;
@@ -77,7 +74,7 @@ impl Tree {
     fn entry(&mut self, out: &mut dyn Write, name: &[u8]) -> Result<(), Failure> {
         let depth = self.directories.len();
         if !self.json {
-            write!(out, "{:width$}", "", width = 2 * depth)?;
+            (0..depth).try_for_each(|_| out.write_all(b"  "))?;
             match self.is_terminal {
                 true => out.write_all(escape::key(name).as_bytes())?,
                 false => out.write_all(name)?,

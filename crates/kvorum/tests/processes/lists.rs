@@ -20,6 +20,46 @@ async fn wait_for_index(member: &mut Member) {
     .await;
 }
 
+/// The first page of each readable part comes from a range request, and its rest from a stream or from more pages of keys.
+#[tokio::test]
+async fn commands_list_each_key_once_across_pages_parts_and_limits() {
+    let cluster = Cluster::start(1, &[]).await;
+    let (file, endpoint) = (cluster.dir.path().join("keys"), &cluster.members[0].client);
+    let kvorum = async |line: &str| {
+        let line = format!("{line} --endpoints {endpoint}");
+        run(&line.split(' ').collect::<Vec<_>>()).await
+    };
+    let folder = |name: &'static str, keys: usize| (0..keys).map(move |n| format!("app/{name}/{n:04}"));
+    let readable: Vec<String> = folder("a", 8200).chain(folder("c", 200)).collect();
+    let keys = readable.iter().cloned().chain(folder("b", 1));
+    let lines = keys.map(|key| format!("{{\"key\":\"{key}\",\"value\":\"v\"}}\n"));
+    std::fs::write(&file, lines.collect::<String>()).unwrap();
+    for line in [
+        &format!("import {}", file.display()),
+        "user add root:pw",
+        "user grant-role root root",
+        "user add ann:pw",
+        "role add app",
+        "role grant-permission app read app/a/ --prefix",
+        "role grant-permission app read app/c/ --prefix",
+        "user grant-role ann app",
+        "auth enable",
+    ] {
+        kvorum(line).await;
+    }
+
+    for command in ["get --prefix", "ls"] {
+        for limit in [128, 129, 8200, 8399, 9000] {
+            let printed = kvorum(&format!("{command} app/ --limit {limit} --user ann:pw -o json")).await;
+            let printed: serde_json::Value = serde_json::from_str(&printed).unwrap();
+            let keys = printed["kvs"].as_array().unwrap().iter();
+            let keys = keys.map(|record| record["key"].as_str().unwrap());
+            assert!(keys.eq(readable.iter().take(limit)), "{command}, limit {limit}");
+            assert_eq!(printed["count"], readable.len());
+        }
+    }
+}
+
 /// `bench` verifies each record. The response has many pieces, and each piece many frames.
 #[tokio::test]
 async fn a_long_list_is_whole_and_an_idle_member_rebuilds_its_index() {
