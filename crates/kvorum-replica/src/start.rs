@@ -18,7 +18,9 @@ mod on_disk;
 #[cfg(test)]
 mod tests;
 
-pub use self::evidence::{Answer, Backup, Caller, Evidence, InboundPeer, Invitation, Peer, Primary, Wish};
+pub use self::evidence::{
+    Answer, Backup, Caller, Denial, Evidence, InboundPeer, Invitation, Peer, Primary, Wish,
+};
 pub use self::on_disk::{Files, OnDisk, Plan};
 use crate::discovery::{self, PeerReport};
 
@@ -169,6 +171,7 @@ fn without_data(evidence: &Evidence, peers: &[Peer]) -> Step {
         return Step::Wait(Obstacle::Successor(successor));
     }
     match (evidence.on_disk, evidence.wish) {
+        (_, Wish::Join) if outwaits_election(evidence, peers) => Step::Wait(Obstacle::Grace),
         // An interrupted join is repeated, because the cluster may have given up the first attempt.
         (_, Wish::Join) => Step::Wait(Obstacle::NotExpected),
         (_, Wish::JoinThrough) => Step::Take(Origin::Admission(None)),
@@ -184,6 +187,13 @@ fn without_data(evidence: &Evidence, peers: &[Peer]) -> Step {
             InboundPeer::Unknown | InboundPeer::Nobody => bootstrap(evidence, peers),
         },
     }
+}
+
+/// Whether a joiner that would exit asks again. etcd joins without a leader, so an election at the wrong moment must not end the start.
+fn outwaits_election(evidence: &Evidence, peers: &[Peer]) -> bool {
+    let any_denies = |denial| peers.iter().any(|peer| peer.denial == Some(denial));
+    let is_undecided = any_denies(Denial::UntilConfirmed) && !any_denies(Denial::Final);
+    is_undecided && !evidence.may_wait && !evidence.is_grace_over
 }
 
 fn may_join(evidence: &Evidence, uuid: u128) -> bool {

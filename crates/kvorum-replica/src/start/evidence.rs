@@ -52,8 +52,18 @@ pub struct Peer {
     /// The feature level in the handshake of a peer that [accepts](Answer::Accepts) this member, or else 0.
     pub feature_level: u32,
     pub invitation: Option<Invitation>,
+    /// `None` if the peer has not ruled on an invitation, for example because it is down.
+    pub denial: Option<Denial>,
     /// Why there is no invitation, for the operator.
     pub refusal: String,
+}
+
+/// Whether a peer that gives no invitation may give one soon.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Denial {
+    /// It needs a leader to confirm that this initial member has never run.
+    UntilConfirmed,
+    Final,
 }
 
 impl Peer {
@@ -180,7 +190,7 @@ pub struct Evidence {
     pub is_permitted: bool,
     /// Whether `kvorum cluster bootstrap --force` runs.
     pub is_forced: bool,
-    /// Whether peers that were started together with this member have had time to answer.
+    /// Whether peers that were started together with this member have had time to answer, or for a joiner, to elect a leader.
     pub is_grace_over: bool,
 }
 

@@ -259,6 +259,31 @@ fn bootstrap_needs_all_members_or_a_permission_or_a_member_that_has_begun() {
 }
 
 #[test]
+fn joiner_that_would_exit_outwaits_only_an_election() {
+    use Denial::{Final, UntilConfirmed};
+    let step = |denials: [Option<Denial>; 2], is_grace_over| {
+        let peers = denials.map(|denial| Peer {
+            denial,
+            ..Peer::default()
+        });
+        choose(&Evidence {
+            may_wait: false,
+            peers: Some(peers.into()),
+            is_grace_over,
+            ..empty(Wish::Join)
+        })
+    };
+    let exit = Step::Wait(Obstacle::NotExpected);
+    assert_eq!(
+        step([Some(UntilConfirmed), None], false),
+        Step::Wait(Obstacle::Grace)
+    );
+    assert_eq!(step([Some(UntilConfirmed), None], true), exit);
+    assert_eq!(step([Some(UntilConfirmed), Some(Final)], false), exit);
+    assert_eq!(step([None, None], false), exit);
+}
+
+#[test]
 fn restored_cluster_of_one_waits_beside_other_data_until_it_has_served() {
     let restored = Evidence {
         on_disk: OnDisk::Member(0),

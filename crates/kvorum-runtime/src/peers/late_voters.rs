@@ -9,7 +9,7 @@ use kvorum_replica::peers::{Hello, Rejection};
 use tonic::Status;
 
 use super::PeerNet;
-use super::refusals::refusal;
+use super::refusals::{postponement, refusal};
 
 impl PeerNet {
     /// Checks a `joiner` for which the records have the ID `awaited`, if they have any.
@@ -47,8 +47,8 @@ impl PeerNet {
             if status.leader != status.id {
                 return Err(unconfirmed(joiner));
             }
-            replica.read_barrier(replica.deadline(None)).await?;
-            if replica.status().term != status.term {
+            let barrier = replica.read_barrier(replica.deadline(None)).await;
+            if barrier.is_err() || replica.status().term != status.term {
                 return Err(unconfirmed(joiner));
             }
         }
@@ -76,7 +76,7 @@ impl PeerNet {
 }
 
 fn unconfirmed(joiner: &Hello) -> Status {
-    Status::unavailable(format!(
+    postponement(format!(
         "{} is an initial member, and no leader has confirmed that it has never run; start the other members, or if this is its \
          first start, leave out --join or --initial-cluster-state",
         joiner.name

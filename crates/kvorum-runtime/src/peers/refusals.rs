@@ -7,6 +7,7 @@
 use kvorum_options::{Key, Spelling};
 use kvorum_proto::REASON;
 use kvorum_replica::peers::{BootstrapRefusals, Rejection, Responder, Verdict};
+use kvorum_replica::start::Denial;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 
@@ -15,6 +16,8 @@ use tonic::{Code, Status};
 const CLUSTER_UUID: &str = "kvorum-cluster-uuid-bin";
 /// Metadata key for the ID of the rejecting member.
 const MEMBER_ID: &str = "kvorum-member-id-bin";
+/// The code of a [`postponement`].
+const UNCONFIRMED: &str = "unconfirmed";
 
 /// The part of a rejection on which the rejected member acts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -110,6 +113,25 @@ pub(crate) fn refusal(rejection: &Rejection, own: u64) -> Status {
     }
     metadata.insert_bin(MEMBER_ID, MetadataValue::from_bytes(&own.to_be_bytes()));
     refusal
+}
+
+/// The refusal of a joiner that a leader may still admit.
+pub(crate) fn postponement(text: String) -> Status {
+    let mut refusal = Status::unavailable(text);
+    refusal
+        .metadata_mut()
+        .insert(REASON, MetadataValue::from_static(UNCONFIRMED));
+    refusal
+}
+
+/// What a refusal tells a joiner about its next attempt.
+pub fn denial(refusal: &Status) -> Option<Denial> {
+    let reason = refusal.metadata().get(REASON)?;
+    match refusal.code() {
+        _ if reason == UNCONFIRMED => Some(Denial::UntilConfirmed),
+        Code::FailedPrecondition | Code::PermissionDenied => Some(Denial::Final),
+        _ => None,
+    }
 }
 
 fn number<const BYTES: usize>(refusal: &Status, name: &str) -> Option<[u8; BYTES]> {

@@ -1,5 +1,7 @@
 //! `--initial-cluster` as the member list: initial members that start late, and members that are removed and added again.
 
+use std::time::Duration;
+
 use kvorum_client::proto::v1::Suffrage;
 use tokio::process::Command;
 
@@ -99,13 +101,28 @@ async fn late_initial_member_gets_its_listed_id_only_once() {
     Ran::of(stranger).await.failed(1, &["kvorum member replace n2"]);
 }
 
+#[tokio::test]
+async fn late_initial_member_outwaits_an_election() {
+    let (mut cluster, id) = two_of_three().await;
+    let leader = cluster.leader().await;
+    cluster.members[leader].kill().await;
+    start_as_etcd(&mut cluster, 2, "existing");
+    // Only the follower answers meanwhile.
+    tokio::time::sleep(Duration::from_secs(1)).await;
+
+    start_as_etcd(&mut cluster, leader, "new");
+    assert_eq!(takes_part(&mut cluster.members[2]).await, id);
+}
+
 /// The follower cannot tell whether the joiner has acknowledged writes of the leader, and has lost them since.
 #[tokio::test]
 async fn follower_gives_no_id_of_a_voter_to_a_joiner() {
     let (mut cluster, id) = two_of_three().await;
     let leader = cluster.leader().await;
     cluster.members[leader].kill().await;
-    let refused = Ran::of(as_etcd(&cluster, 2, "existing")).await;
+    let mut joiner = as_etcd(&cluster, 2, "existing");
+    joiner.env("KVORUM_JOIN_TIMEOUT", "1s");
+    let refused = Ran::of(joiner).await;
     assert!(
         refused.stderr.contains("if this is its first start"),
         "{refused:?}"

@@ -17,7 +17,7 @@ use kvorum_runtime::member::stored::is_before_first_election;
 use kvorum_runtime::peers::dial::Calls;
 use kvorum_runtime::peers::handshake::own_hello;
 use kvorum_runtime::peers::questions::{Questions, ask_all};
-use kvorum_runtime::peers::refusals::{Ground, parse_refusal};
+use kvorum_runtime::peers::refusals::{Ground, denial, parse_refusal};
 use tonic::Status;
 
 use crate::bootstrap::discovery::{history_at, standing_of};
@@ -136,7 +136,10 @@ impl Inquiry {
             if is_refused || self.as_member.is_none() {
                 match self.invitation(address).await {
                     Ok(invitation) => peer.invitation = Some(invitation),
-                    Err(status) => _ = failures.note(address, &status),
+                    Err(status) => {
+                        peer.denial = peer.denial.or(denial(&status));
+                        failures.note(address, &status);
+                    }
                 }
             }
             if peer.answer != Answer::Silent || peer.invitation.is_some() {

@@ -35,7 +35,11 @@ impl Waiting<'_, '_> {
             }
             (Question::Peers, None) => {
                 self.evidence.peers = Some(self.inquire(volume)?);
-                self.evidence.is_grace_over = self.grace_since.elapsed() >= GRACE;
+                let grace = match self.evidence.wish {
+                    Wish::Join => options.start.join_timeout,
+                    _ => GRACE,
+                };
+                self.evidence.is_grace_over = self.grace_since.elapsed() >= grace;
             }
             (Question::Backup, _) => self.evidence.backup = self.look_at_backup(options)?,
             (Question::Source, _) => self.evidence.source = Some(standby::ask_source(options, self.context)?),
