@@ -2,7 +2,8 @@
 
 import os
 import subprocess
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from log_damage import damage_entry
@@ -33,6 +34,17 @@ class Machine(Reader):
         os.close(screen)
         print(shown.decode().strip(), flush=True)
         return Result(shown.decode(), process.wait())
+
+    @contextmanager
+    def running(self, command: str) -> Iterator[None]:
+        """Runs a program in the background. Afterwards it has ended, so its ports and its locks are free."""
+        print(f"{self.address}$ {command} &", flush=True)
+        remote = ["ssh", self.address, f"exec {command}"]
+        with subprocess.Popen(remote, env=self.environment, stdin=subprocess.DEVNULL) as process:
+            try:
+                yield
+            finally:
+                process.kill()
 
     def start(self) -> None:
         self.expect("systemctl start --no-block kvorum", "")

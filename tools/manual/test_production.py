@@ -23,8 +23,7 @@ WORKSTATION = "10.0.0.254"
 MACHINES = ["10.0.0.1", "10.0.0.2", "10.0.0.3"]
 S3_HOST = "s3.example.com"
 AS_SHOP = "--cert certs/shop.crt --key certs/shop.key"
-CURL = "curl --silent --fail"
-PATIENT_CURL = f"{CURL} --retry 60 --retry-delay 1 --retry-all-errors"
+PATIENT_CURL = "curl --silent --fail --retry 60 --retry-delay 1 --retry-all-errors"
 
 
 def sh(command, **options):
@@ -130,10 +129,9 @@ class Production(unittest.TestCase):
         # A server at the default address comes first, unless the command cannot pass its TLS.
         for flag, printed in [("", "NAME …\nother 127.0.0.1:2379 leader …"), ("--auto-tls", "using the settings…\n…")]:
             serve = f"kvorum serve --name other --data-dir /var/lib/other --listen-metrics 127.0.0.1:2381 {flag}"
-            other = a.run(f"{serve} </dev/null >/dev/null 2>&1 & echo $!").output.strip()
-            a.expect(f"{PATIENT_CURL} 127.0.0.1:2381/readyz", "ok")
-            a.expect("kvorum status", printed)
-            a.expect(f"kill -s KILL {other}; while {CURL} 127.0.0.1:2381/livez; do sleep 0.1; done", "…")
+            with a.running(serve):
+                a.expect(f"{PATIENT_CURL} 127.0.0.1:2381/readyz", "ok")
+                a.expect("kvorum status", printed)
 
     def renew_and_restart(self):
         follow(self.workstation, "guide/tls.md", "Renew a certificate")
