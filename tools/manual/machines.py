@@ -2,7 +2,7 @@
 
 import os
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Generator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
@@ -36,7 +36,7 @@ class Machine(Reader):
         return Result(shown.decode(), process.wait())
 
     @contextmanager
-    def running(self, command: str) -> Iterator[None]:
+    def running(self, command: str) -> Generator[None]:
         """Runs a program in the background. Afterwards it has ended, so its ports and its locks are free."""
         print(f"{self.address}$ {command} &", flush=True)
         remote = ["ssh", self.address, f"exec {command}"]
