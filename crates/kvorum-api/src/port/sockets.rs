@@ -37,6 +37,9 @@ pub(crate) const SILENCE_MAX: Duration =
 /// While so many bytes of a connection are not sent yet, the system only fills its last segment, of up to 64 KiB. Otherwise it
 /// buffers megabytes for a stalled client, and a slow one looks stalled. Data in flight does not count, so a distant client
 /// loses no speed.
+///
+/// The price is more wakeups. With 64 KiB, a local client gets a list of 100 MB about 7 % sooner, but each stalled one holds
+/// 48 KiB more, and thousands can stall at once.
 #[cfg(target_os = "linux")]
 const UNSENT_BYTES_MAX: u32 = 16 << 10;
 
