@@ -189,7 +189,7 @@ pub static METHODS: &[MethodInfo] = &[
     write(AUTH, "AuthEnable", Admin).gateway(&["auth/enable"]),
     write(AUTH, "AuthDisable", Admin).gateway(&["auth/disable"]),
     operate(AUTH, "AuthStatus", Anyone).leader(EachCall).gateway(&["auth/status"]),
-    write(AUTH, "Authenticate", Anyone).without_files().on_standby(true).resumes().gateway(&["auth/authenticate"]),
+    write(AUTH, "Authenticate", Anyone).in_doubt().without_files().on_standby(true).resumes().gateway(&["auth/authenticate"]),
     write(AUTH, "UserAdd", Admin).gateway(&["auth/user/add"]),
     operate(AUTH, "UserGet", Admin).leader(EachCall).gateway(&["auth/user/get"]),
     operate(AUTH, "UserList", Admin).leader(EachCall).gateway(&["auth/user/list"]),
@@ -268,7 +268,7 @@ pub static METHODS: &[MethodInfo] = &[
     read(INSPECT, "Permits", User).leader(EachCall).gateway(&["kvorum/permits"]),
     read(INSPECT, "Top", Admin).start(AtOnce).traced(Traced::No).gateway(&["kvorum/top"]),
     read(INSPECT, "Checkup", User).in_doubt().without_files().start(AtOnce).traced(Traced::No).gateway(&["kvorum/checkup"]),
-    read(INSPECT, "Backup", User).start(AtOnce).traced(Traced::No).gateway(&["kvorum/backup"]),
+    read(INSPECT, "Backup", User).in_doubt().start(AtOnce).traced(Traced::No).gateway(&["kvorum/backup"]),
 
     write(KV_STORE, "Put", Keys),
     read(KV_STORE, "Get", Keys).leader(UnlessLocal),

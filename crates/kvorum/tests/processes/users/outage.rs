@@ -1,5 +1,6 @@
 //! Users with passwords, and no majority: `status` and `doctor` work, and nothing else does.
 
+use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use super::as_user;
@@ -49,6 +50,7 @@ async fn member_without_a_leader_checks_a_login_for_status_and_doctor_only() {
     let logs = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let audit = logs.path().join("audit");
     let mut cluster = Cluster::start_with_short_timers(5, &["--bcrypt-cost", "4"]).await;
+    cluster.wait_for_setup().await;
     let [first, second] = [0, 1].map(|n| cluster.members[n].client.clone());
     for command in [
         "put secret 1",
@@ -60,12 +62,18 @@ async fn member_without_a_leader_checks_a_login_for_status_and_doctor_only() {
         run(&args).await;
     }
     let (_, full) = log_in(&second, "root", "secret").await;
-    assert_eq!(call(&second, &full, "GET /kv/secret", "").await.0, 200);
-    cluster.members[0].terminate();
-    cluster.members[0].ended(PATIENCE).await;
+    // Both apply the last entry, and no election follows. Otherwise the first could restart with an unconfirmed entry.
+    for member in [&first, &second] {
+        assert_eq!(call(member, &full, "GET /kv/secret", "").await.0, 200);
+    }
+    for member in &cluster.members[2..] {
+        member.signal(Signal::STOP);
+    }
     for member in &mut cluster.members[2..] {
         member.kill().await;
     }
+    cluster.members[0].terminate();
+    cluster.members[0].ended(PATIENCE).await;
     check_status_and_doctor(&second).await;
     let ran = as_user(&second, ROOT, &["snapshot", "save", "-", "--timeout=1s"]).await;
     assert_eq!((ran.code, ran.stdout.as_str()), (Some(5), ""), "{ran:?}");
@@ -130,4 +138,50 @@ async fn member_without_a_leader_checks_a_login_for_status_and_doctor_only() {
         (call(&first, &token, "GET /status", "").await.0 == 401).then_some(())
     })
     .await;
+}
+
+#[tokio::test]
+async fn member_with_an_unconfirmed_entry_checks_a_login_for_status_only() {
+    let mut cluster = Cluster::start(3, &["--bcrypt-cost", "4"]).await;
+    cluster.wait_for_setup().await;
+    let survivor = cluster.leader().await;
+    let others = [1, 2].map(|offset| (survivor + offset) % 3);
+    let address = cluster.members[survivor].client.clone();
+    for command in ["user add root:secret", "user grant-role root root", "auth enable"] {
+        let args: Vec<&str> = command.split(' ').chain(["--endpoints", &address]).collect();
+        run(&args).await;
+    }
+    let (_, full) = log_in(&address, "root", "secret").await;
+    for other in others {
+        cluster.members[other].signal(Signal::STOP);
+    }
+    // The leader appends the write to its log, and can never commit it.
+    let (status, body) = call(&address, &full, "POST /v3/kv/put", r#"{"key": "c2VjcmV0"}"#).await;
+    assert!(status >= 500, "{body}");
+    for member in &mut cluster.members {
+        member.kill().await;
+    }
+    cluster.members[survivor].start();
+    let why = "no majority has confirmed the last";
+    cluster.members[survivor].wait_for_log(why).await;
+
+    for (command, code) in [("status", 5), ("doctor", 1)] {
+        let ran = as_user(&address, ROOT, &[command]).await;
+        assert!(ran.code == Some(code) && ran.stdout.contains(why), "{ran:?}");
+        assert!(ran.stdout.contains("candidate"), "{ran:?}");
+    }
+    assert_eq!(log_in(&address, "root", "wrong").await.0, 400);
+    let (_, token) = log_in(&address, "root", "secret").await;
+    for route in ["GET /status", "POST /v3/kvorum/backup"] {
+        let (status, body) = call(&address, &token, route, "{}").await;
+        assert_eq!(status, 200, "{route}: {body}");
+    }
+    assert_eq!(call(&address, &token, "GET /kv/secret", "").await.0, 503);
+    as_user(
+        &address,
+        ROOT,
+        &["get", "secret", "--serializable", "--timeout=2s"],
+    )
+    .await
+    .failed(5, &[why]);
 }
