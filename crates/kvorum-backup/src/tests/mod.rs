@@ -155,6 +155,8 @@ struct Cluster {
     elections: Vec<u64>,
     bulletins: BTreeMap<u64, Bytes>,
     remembered: BTreeMap<u64, u128>,
+    /// What happens while the next member waits for a confirmation.
+    meanwhile: Option<Box<dyn FnOnce() + Send>>,
 }
 
 impl Cluster {
@@ -188,6 +190,10 @@ impl Member for Modelled {
     }
 
     fn confirm(&self) -> Option<Point> {
+        let meanwhile = self.1.lock().unwrap().meanwhile.take();
+        if let Some(happen) = meanwhile {
+            happen();
+        }
         let cluster = self.1.lock().unwrap();
         (cluster.leader != 0).then(|| cluster.point())
     }

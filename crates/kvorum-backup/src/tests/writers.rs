@@ -45,6 +45,29 @@ fn take_turns(is_upgraded: bool) {
 }
 
 #[test]
+fn member_that_has_waited_for_its_leader_continues_what_another_has_begun() {
+    let memory = Memory::default();
+    let (mut cut_off, mut others) = (World::new(&memory, 1, None), World::new(&memory, 1, None));
+    others.cluster = cut_off.cluster.clone();
+    others.start_all();
+    others.running.remove(&2);
+    cut_off.running.retain(|id, _| *id == 2);
+    cut_off.cluster().keeps_log = true;
+    cut_off.cluster().meanwhile = Some(Box::new(move || {
+        others.pass(6, 1);
+        others.write();
+        others.write();
+    }));
+
+    cut_off.pass(10, 1);
+    cut_off.pass(3, 0);
+    let catalog = cut_off.catalog();
+    assert_eq!((catalog.gaps(), catalog.bases.len()), (vec![], 1));
+    cut_off.check([cut_off.newest()]);
+    assert_eq!(cut_off.newest(), cut_off.cluster().point().revision);
+}
+
+#[test]
 fn after_an_outage_the_backup_catches_up_or_names_the_gap() {
     let faults: [fn(&mut Bucket) -> &mut bool; 2] =
         [|bucket| &mut bucket.is_away, |bucket| &mut bucket.is_full];

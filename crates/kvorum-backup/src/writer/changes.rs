@@ -150,8 +150,9 @@ impl Shipper {
     fn look_before_writing(&mut self, tick: &Tick) -> Result<(), Error> {
         let writer = self.shared.tip().map(|tip| tip.writer);
         if !self.monitor.is_own {
-            // The last writer may have stopped because the location has a new owner.
-            self.monitor.expire_owner();
+            // The last writer may have stopped because the location has a new owner. And this tick's read may be seconds old,
+            // because a member that is cut off waits for its confirmation.
+            self.monitor.expire();
         }
         self.monitor.look(tick)?;
         if let Some(tip) = self.shared.tip().filter(|tip| Some(tip.writer) == writer) {

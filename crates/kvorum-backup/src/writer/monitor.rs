@@ -82,11 +82,6 @@ impl BackupMonitor {
         self.head_read_at = None;
     }
 
-    /// Makes the next read of the head include the owner.
-    pub fn expire_owner(&mut self) {
-        self.owner_read_at = None;
-    }
-
     /// Whether a location that was refused may now be taken over. A member may learn of its recovery after its start.
     pub fn has_new_predecessors(&self) -> bool {
         self.archive.is_none() && self.predecessors != self.shared.member.predecessors()
