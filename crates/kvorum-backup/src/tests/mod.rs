@@ -7,7 +7,7 @@ mod objects;
 mod succession;
 mod writers;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::Read;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
@@ -155,8 +155,8 @@ struct Cluster {
     elections: Vec<u64>,
     bulletins: BTreeMap<u64, Bytes>,
     remembered: BTreeMap<u64, u128>,
-    /// What happens while the next member waits for a confirmation.
-    meanwhile: Option<Box<dyn FnOnce() + Send>>,
+    /// What happens during each of the next waits for a confirmation.
+    meanwhile: VecDeque<Box<dyn FnOnce() + Send>>,
 }
 
 impl Cluster {
@@ -190,7 +190,7 @@ impl Member for Modelled {
     }
 
     fn confirm(&self) -> Option<Point> {
-        let meanwhile = self.1.lock().unwrap().meanwhile.take();
+        let meanwhile = self.1.lock().unwrap().meanwhile.pop_front();
         if let Some(happen) = meanwhile {
             happen();
         }

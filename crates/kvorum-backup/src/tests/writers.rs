@@ -46,6 +46,11 @@ fn take_turns(is_upgraded: bool) {
 
 #[test]
 fn member_that_has_waited_for_its_leader_continues_what_another_has_begun() {
+    // A takeover needs two confirmations, and either may take long.
+    (0..2).for_each(wait_while_another_begins);
+}
+
+fn wait_while_another_begins(quick_confirmations: usize) {
     let memory = Memory::default();
     let (mut cut_off, mut others) = (World::new(&memory, 1, None), World::new(&memory, 1, None));
     others.cluster = cut_off.cluster.clone();
@@ -53,7 +58,10 @@ fn member_that_has_waited_for_its_leader_continues_what_another_has_begun() {
     others.running.remove(&2);
     cut_off.running.retain(|id, _| *id == 2);
     cut_off.cluster().keeps_log = true;
-    cut_off.cluster().meanwhile = Some(Box::new(move || {
+    for _ in 0..quick_confirmations {
+        cut_off.cluster().meanwhile.push_back(Box::new(|| ()));
+    }
+    cut_off.cluster().meanwhile.push_back(Box::new(move || {
         others.pass(6, 1);
         others.write();
         others.write();

@@ -200,6 +200,13 @@ impl Shipper {
     }
 
     fn write(&mut self, tick: &Tick, point: Point, with_head: bool) -> Result<(), Error> {
+        // Another member may have begun the backup while `point` was confirmed. Beginning it again would leave a gap.
+        if self.shared.tip().is_none() {
+            self.look_before_writing(tick)?;
+            if self.shared.tip().is_some() {
+                return Ok(());
+            }
+        }
         let archive = self.monitor.claim(tick)?;
         if !self.monitor.is_own {
             self.take_over(tick, &archive, point)?;
