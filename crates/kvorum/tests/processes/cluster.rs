@@ -354,10 +354,16 @@ impl Cluster {
     }
 
     /// Waits until all members have applied the entries that a new cluster writes by itself.
-    ///
-    /// The last of these raises the feature level. The status does not show that level, but join tokens require it.
     pub async fn wait_for_setup(&mut self) {
         let client = client(&self.endpoints(0));
+        // A new cluster serves before its members have published their records, and counts them as started only then.
+        eventually("every member has published its URLs", PATIENCE, async || {
+            let members = client.members().await.ok()?.members;
+            let are_published = members.iter().all(|member| !member.client_urls.is_empty());
+            are_published.then_some(())
+        })
+        .await;
+        // The status does not show the feature level, but join tokens require it.
         eventually("the feature level is raised", PATIENCE, async || {
             client.join_token_create(Duration::from_secs(3600)).await.ok()
         })
